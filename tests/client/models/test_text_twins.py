@@ -14,7 +14,6 @@ from tests.client.models.memory_database import database, migrate
 from tests.client.models.orders import ID
 from tests.documents.store.shop import Shop
 from zkv.client.documents import Scope
-from zkv.documents.store.layout.bson_codec import decode
 from zkv.documents.store.layout.collection import Namespace, encode_indexes, with_indexes
 from zkv.documents.store.reading.intercepted_requests import with_requests
 
@@ -93,17 +92,16 @@ def test_two_models_of_one_program_share_an_id_in_both_orders(kind: Any, is_migr
     assert users.raw.count_documents({}) == 4
 
 
-def test_decoy_shares_its_number_with_no_stored_row() -> None:
+def test_stored_decoy_only_gives_its_changed_options_to_the_index() -> None:
     model, shop = create_model("Thing", key=(str | None, None)), Shop()
     things = database(shop).collection("things", model, indexes=[zkv.Index("key", unique=True)])
     things.insert_many([model(), model()])
     collection = shop.run(shop.client._state.catalogue.current(THINGS))
-    numbers = {one["number"] for one in decode(encode_indexes(collection))["indexes"]}
-    [decoy] = numbers - {one.number for one in collection.indexes}
-    assert decoy != 0  # that of stamps and locators
-    for index in collection.indexes:
-        late = collection._replace(indexes=(index._replace(number=decoy),))
-        assert with_indexes(late, encode_indexes(late), late.versions) == late
+    [index] = [one for one in collection.indexes if one.allows_many_nulls]
+    decoy = index._replace(number=0xC000, kind="2dsphere", options={"unique": True, "hidden": True})
+    row = encode_indexes(collection._replace(indexes=(decoy, index)))
+    hidden = index._replace(options={**index.options, "hidden": True})
+    assert with_indexes(collection, row, collection.versions).indexes == (hidden,)
 
 
 def insert(shop: Shop, things: Any, model: Any, in_transaction: bool, before_request: Any = lambda one: one) -> None:

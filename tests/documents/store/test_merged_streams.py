@@ -10,7 +10,6 @@ from tests.documents.store.shop import USERS, Shop
 from zkv.core.commit_times import commit_time_after, time_at
 from zkv.core.shard.commands import Put
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.change_streams.resume_tokens import parse_token
 from zkv.documents.store.changes.cluster_time import timestamp_of
 from zkv.documents.store.layout import limits, requests
 
@@ -58,14 +57,16 @@ def test_events_are_in_the_order_of_their_times_after_each_token(seed, has_room,
         ]
 
 
-def test_a_token_is_also_exact_without_its_time():
-    """A gateway of release 0.6.0 ignores the time."""
+def test_a_token_within_a_commit_is_exact_although_a_later_change_has_no_time():
     shop = in_four_shards()
     stream = watch(shop)
     insert_out_of_order(shop, 6)
-    for place, event in enumerate(all_events(shop, stream)):
-        token = parse_token(event["_id"])._replace(time=0, passed=0, is_merged=False)
-        assert sorted(ids(all_events(shop, watch(shop, resumeAfter=token.encode())))) == [*range(place + 1, 12)]
+    found = all_events(shop, stream)
+    shop.memory.is_timed = False
+    shop.insert({"_id": 12})
+    shop.memory.is_timed = True
+    for place, event in enumerate(found):
+        assert sorted(ids(all_events(shop, watch(shop, resumeAfter=event["_id"])))) == [*range(place + 1, 13)]
 
 
 @pytest.mark.parametrize("resumes", [False, True])

@@ -30,7 +30,6 @@ async def keep_tidy(gateway: Gateway) -> None:
     builds, outputs = Rotation(limits.TIDIED_COLLECTIONS), Rotation(limits.TIDIED_COLLECTIONS)
     await asyncio.gather(
         keep_running("mongo", lambda: _end_idle(gateway)),
-        keep_running("mongo", lambda: _learn_of_streams(gateway)),
         _repeat(gateway, partial(store.expire, ExpirySchedule()), "delete expired documents"),
         _repeat(gateway, partial(store.finish_builds, rotation=builds), "finish an index build"),
         _repeat(gateway, store.cut_oversized, "cut a large collection"),
@@ -50,12 +49,6 @@ async def _end_idle(gateway: Gateway) -> None:
         gateway.transactions.abort_idle()
         for expired in gateway.snapshots.delete_idle():
             await run_steps(gateway.client, expired.documents.close(), Allowance())
-
-
-async def _learn_of_streams(gateway: Gateway) -> None:
-    while True:
-        await _run(gateway, gateway.store_without_users.learn_of_streams, "read whether change streams run")
-        await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)
 
 
 async def _repeat(gateway: Gateway, work: Callable[[], Steps[object]], what: str) -> None:

@@ -46,7 +46,6 @@ from zkv.gateway.mongo.frames import Request
 from zkv.gateway.mongo.operation_time import ReplyTimes
 from zkv.gateway.mongo.owners_and_user_shares import Killed, Owner, Selection, memory_shares, owner_of
 from zkv.gateway.mongo.read_concern import no_snapshot, wants_snapshot
-from zkv.gateway.mongo.release_0_6 import UpgradeTimes
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.gateway.mongo.rights import Opened, Rights
 from zkv.gateway.mongo.snapshots import KeptSnapshot, Snapshots
@@ -132,7 +131,7 @@ class Gateway:
 
     def __post_init__(self) -> None:
         self.store, self.store_without_users = self.store.acting_for(NO_RIGHTS), self.store.acting_for(ALL_RIGHTS)
-        self.times = UpgradeTimes(self.seen, self.replica_set, self.store.clock)
+        self.times = ReplyTimes(self.seen, self.replica_set.number, self.store.clock)
         self.store.clock.own_commits.has_other_gateways = lambda: self.replica_set.has_others
         self.replica_set.on_join = self.times.avoid_gateways
         self.store.sessions.on_repetition = self._note_repetition

@@ -42,7 +42,7 @@ from zkv.net import machine
 _TIME: Final = struct.Struct("<Q")
 _SIGNED: Final = bson.encode({"clusterTime": Timestamp(1, 1), "signature": {"hash": bytes(20), "keyId": Int64(0)}})
 _BEFORE_TIME, _AFTER_TIME = _SIGNED.split(_TIME.pack(1 << 32 | 1))
-_TAGS: Final = 8_190  # of gateways, in the names of their snapshots; release 0.6.0 chooses among as many
+_TAGS: Final = 8_190  # of gateways, in the names of their snapshots
 
 
 class CommandTime:

@@ -110,7 +110,6 @@ class ReplicaSet:
         self._addresses = addresses
         self.number = int.from_bytes(machine.token_bytes(8), "big")
         self.has_others = True  # whether another gateway runs, or the rows have not been read yet
-        self.has_release_0_6 = False  # whether one of them runs that release
         self.on_join: Callable[[set[int]], None] | None = None
         name = GATEWAY_FOLLOWS_POINTERS + GATEWAY_KNOWS_TIMES + GATEWAY_MARK + b"%016x" % self.number
         rows = {GATEWAY_MEMBERS + name: addresses, GATEWAY_ROUTERS + name: routers}
@@ -185,8 +184,6 @@ class ReplicaSet:
     async def _apply(self, rows: Sequence[VersionedRow]) -> None:
         """Update `topology`, and become the primary if there is none. A mere `mongos` resigns once a member runs."""
         self.has_others = any(row.key not in self._own_keys and not row.key.startswith(GATEWAY_LIST) for row in rows)
-        running = [row.key for row in rows if row.key.startswith((GATEWAY_MEMBERS, GATEWAY_ROUTERS))]
-        self.has_release_0_6 = any(GATEWAY_KNOWS_TIMES not in key for key in running)
         if self.on_join:
             numbers = {int(found[1], 16) for row in rows if (found := _NUMBER_IN_KEY.search(row.key))}
             self.on_join(numbers - {self.number})

@@ -83,7 +83,7 @@ class ShardTimes:
     def begin_prepared(self, transaction: TransactionId, commit_time: int) -> None:
         """Give the following changes the time of a decided transaction that is prepared here.
 
-        A client of protocol 7 passes no times on. Its commit can be earlier than the prepare, whose time then counts.
+        If a client has passed no time on, its commit can be earlier than the prepare, whose time then counts.
         """
         transactions = self._transactions
         if not self.last or transaction not in transactions.prepared:

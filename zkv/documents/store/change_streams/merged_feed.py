@@ -126,7 +126,7 @@ class MergedFeed:
 
 
 def lacks_times(feed: Changefeed, changes: Iterable[Change]) -> bool:
-    """Whether a node or a client of release 0.6.0 keeps these last changes of the feed from being merged."""
+    """Whether a missing or partial time keeps these last changes of the feed from being merged."""
     return not feed.is_timed or any(not one.time or is_partial(one.time) for one in changes)
 
 

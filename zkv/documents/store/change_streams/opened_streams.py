@@ -33,7 +33,7 @@ def store_opening(state: StoreState, scope: str, prefix: bytes) -> Steps[None]:
     if clock.inexact.tag is None:
         return
     name = _name_of(clock.inexact.tag, prefix)
-    if not clock.is_due(name + bytes([clock.is_mixed()]) + scope.encode(), now_ms):  # also after an upgrade or rename
+    if not clock.is_due(name + scope.encode(), now_ms):  # also after a rename
         return
     feed = feed_after(prefix, None)
     with suppress(ZkvError):

@@ -17,7 +17,7 @@ from zkv.errors import InvalidRequest
 
 _NOT_A_TOKEN = 40647
 _PLAIN_FIELDS = ("cursor", "prefix", "scope", "returned", "key", "part", "is_end")
-_TIME_FIELD = "commits"  # the only further name that release 0.6.0 accepts in `_data`; it ignores the value
+_TIME_FIELD = "commits"  # in `_data`; the tokens of release 0.6.0 lack it
 _TIME = struct.Struct(">QI?")
 _ENDING = struct.Struct(">QQ")  # follows `_TIME` in the token of the event before an `invalidate`
 
@@ -30,7 +30,7 @@ class ResumeToken(NamedTuple):
     - `time`, `passed`: the stream has passed all events before this time, and so many of the events with this time.
     - `is_end`: this is the token of an `invalidate` event, after which only a new stream can begin.
     - `ending`: if only the `invalidate` event remains, its time and the stamp of the drop or rename.
-    - `is_merged`: the fields above say everything. The others are then only for gateways of release 0.6.0.
+    - `is_merged`: the fields above say everything. The others then count only if a later change has no time.
 
     The folder `untimed` writes and reads the other fields:
 

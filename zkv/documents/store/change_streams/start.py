@@ -23,7 +23,7 @@ from zkv.documents.store.change_streams.merged_feed import lacks_times
 from zkv.documents.store.change_streams.opened_streams import resolved_before
 from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
-from zkv.documents.store.change_streams.untimed.checkpoints import is_stamp, start_at_checkpoint, store_checkpoint
+from zkv.documents.store.change_streams.untimed.checkpoints import is_stamp, start_at_checkpoint
 from zkv.documents.store.change_streams.untimed.start_now import start_without_times
 from zkv.documents.store.changes.cluster_time import (
     OF_READ,
@@ -125,7 +125,6 @@ def register_stream(state: StoreState, scope: Scope, prefix: bytes, *, waits: bo
     After a drop or a rename, `start_at` finds the collection by this record. See also `reused_names`.
     A running stream does not wait for the write, because it must not depend on the shard of the catalogue.
     """
-    yield from store_checkpoint(state, scope, prefix)
     key, now_ms = _watched_key(scope) + prefix, state.environment().now_ms
     if prefix and state.catalogue.clock.is_due(key, now_ms):
         write = requests.write([PutWithTtl(key, b"", _TTL_MS), watch_row(prefix, now_ms)])

@@ -224,7 +224,7 @@ class ChangeStream:
         if self._options.is_expanded and event.collection and event.type != DROP_DATABASE:
             uuid = event.record.get("uuid") or (yield from self._uuid(event.collection))
             fields = {"collectionUUID": Binary(uuid, UUID_SUBTYPE), **fields} if uuid else fields
-        time = event.stamp if self._state.catalogue.clock.is_mixed() else change.time or event.stamp
+        time = change.time or event.stamp
         head = {**transaction_fields(event), "operationType": kind}
         if not self._options.scope.ends_with(event.type):
             self._emit(head, time, fields, token)

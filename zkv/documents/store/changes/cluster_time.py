@@ -8,7 +8,6 @@ bits. Programs add 1 to the increment of a time, so that does not change the mea
 - OF_CLUSTER: likewise, but the time can be as far ahead as a driver's.
 """
 
-from collections.abc import Callable
 from typing import Final
 
 from bson import Timestamp
@@ -29,27 +28,20 @@ _OF_READING: Final = 1_000_000
 
 
 class Clock:
-    """Gives the stamps that identify the notes of one process, and says when its streams register again.
+    """Gives the stamps that identify the notes of one process, and says when its streams register again."""
 
-    Gateways set the fields that release 0.6.0 needs. `is_mixed` says whether a gateway or a node of that release runs.
-    With `wants_stamps`, the writes of documents get stamps too. `tag` has the low bits of each stamp.
-    """
-
-    __slots__ = ("_registered", "inexact", "is_mixed", "last", "own_commits", "tag", "wants_stamps")
+    __slots__ = ("_last", "_registered", "inexact", "own_commits")
 
     def __init__(self) -> None:
         self.own_commits = OwnCommits()
         self.inexact = InexactTimes()
-        self.is_mixed: Callable[[], bool] = bool
-        self.wants_stamps = False
-        self.tag = INEXACT
-        self.last = 0
+        self._last = 0
         self._registered: dict[bytes, int] = {}  # when, the oldest first
 
-    def stamp(self, now_ms: int, ticks: int = 1) -> int:
-        """Return a stamp that is `ticks` after all earlier ones. Release 0.6.0 shows it as the time of the note."""
-        self.last = (max(self.last, time_at(now_ms)) // _TICK + ticks) * _TICK + self.tag
-        return self.last
+    def stamp(self, now_ms: int) -> int:
+        """Return a stamp that is after all earlier ones."""
+        self._last = (max(self._last, time_at(now_ms)) // _TICK + 1) * _TICK + INEXACT
+        return self._last
 
     def is_due(self, name: bytes, now_ms: int) -> bool:
         """Return True once in each period of `REGISTRATION_MS`, for all streams with this name together."""

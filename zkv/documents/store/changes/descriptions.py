@@ -12,7 +12,7 @@ changefeed keeps the earlier descriptions. They have these fields:
     before               the document before the operation, if the collection keeps images; null: it is too large
     undo                 turns the state after the operation into that before it: see `journal`
     lsid, txn, user      the transaction; the first description has them for all of its row
-    at                   likewise, the stamp of the write, while a gateway or a node of release 0.6.0 runs
+    at                   likewise, the stamp of a write from before commit times
     step                 the place of the row among those of a transaction in other buckets: see `transaction_steps`
 
 Release 0.3.0 knows neither `truncated` nor `places`. So an update with these fields is stored with the type `replace`,
@@ -85,9 +85,9 @@ def with_key(description: bytes, values: Document) -> bytes:
     return with_fields(description, b"%ckey\0%b" % (OBJECT_TYPE, content))
 
 
-def commit_fields(stamp: int, transaction: RetryId | None = None) -> bytes:
-    """Encode the fields that all operations of a commit share: its stamp, unless that is 0, and its transaction."""
-    fields: Document = {"at": Int64(stamp)} if stamp else {}
+def commit_fields(transaction: RetryId | None) -> bytes:
+    """Encode the fields that all operations of a driver's transaction share."""
+    fields: Document = {}
     if transaction is not None:
         fields |= {"lsid": transaction.session, "txn": transaction.number}
         fields |= {"user": transaction.owner} if transaction.owner else {}

@@ -197,10 +197,6 @@ class Declarations:
         records |= self._optional_records(collection)
         recorded = self.known(collection).recorded
         puts = [Put(key, b"") for key, one in records.items() if one not in recorded]
-        if any(index.allows_many_nulls for index in collection.indexes) and puts:
-            # If a client of release 0.6.0 has finished the build, the index row still lacks the decoy.
-            yield from self._state.catalogue.change_indexes(collection, collection.indexes, also=puts)
-            return False
         if puts and (yield from requests.written([check(collection, 0), *puts])).failed is not None:
             return False
         recorded.update(records.values())

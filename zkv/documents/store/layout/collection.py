@@ -21,9 +21,9 @@ HASHED_ID: Mapping[str, Any] = {"_id": "hashed"}
 # The condition of a partial index that leaves out null. An index sees the three deprecated types as other ones.
 NOT_NULL: Final = {"$type": [name for name in TYPE_NUMBERS if name not in ("null", "undefined", "dbPointer", "symbol")]}
 COMPANION: Final = ".with-nulls-"  # in the name of an index: see `indexes.companions`
-_DECOY_NUMBER: Final = 0xC000  # release 0.6.0 validates and drops the rows with it, and 0 has the locators and stamps
+_DECOY_NUMBER: Final = 0xC000  # see `_without_decoys`
 CHANGEABLE: Final = ("expireAfterSeconds", "hidden")  # the options of an index that `collMod` can set
-_NO_RENEWAL: Final = ("ICU 9999", "it needs a gateway of zkv 0.7.0")
+_NO_RENEWAL: Final = ("ICU 9999", "it needs a gateway of zkv 0.7.0")  # that release stores it beside a decoy
 _NO_VALIDATION: Final[Document] = {"validator": {}, "moderate": False, "before": False}
 _EARLIER_MAX = 100  # a cursor survives so many changes of the options between two of its pages
 
@@ -384,7 +384,7 @@ def encode_indexes(collection: Collection) -> bytes:
                     **({"failed": index.failed_renewal} if index.failed_renewal else {}),
                     **({} if index.is_ready else {"build": index.build, "progress": index.has_progress_rows}),
                 }
-                for index in _with_decoys(collection.indexes)
+                for index in collection.indexes
             ],
         }
     )
@@ -407,31 +407,11 @@ def _without_model_records(stored: bytes) -> tuple[bytes, list[list[Any]]]:
     return b"" if validation == _NO_VALIDATION else encode(validation), records
 
 
-def _with_decoys(indexes: Sequence[Index]) -> list[Index]:
-    """Put a decoy for release 0.6.0 before each index that allows many nulls.
-
-    A model of that release writes only if the first index of the declared name has exactly the declared options. The
-    decoy has them, but no entries, because it is a geospatial index without a location. That release maintains the real
-    index too, and answers a hint that names two indexes with all matches.
-
-    Its rebuilds confuse indexes of one name. So there is no decoy during a build, and `_NO_RENEWAL` lets it start none.
-    """
-    if any(index.number == _DECOY_NUMBER for index in indexes):
-        return list(indexes)
-    unready = {index.name for index in indexes if not index.is_ready}
-    stored = []
-    for index in indexes:
-        if not index.allows_many_nulls or index.kind or index.name in unready:
-            stored.append(index)
-            continue
-        failed = _NO_RENEWAL if index.library.startswith("ICU") else ()
-        stored.append(index.with_nulls()._replace(number=_DECOY_NUMBER, kind="2dsphere", failed_renewal=failed))
-        stored.append(index._replace(failed_renewal=index.failed_renewal or failed))
-    return stored
-
-
 def _without_decoys(stored: Sequence[Index]) -> tuple[Index, ...]:
-    """Undo `_with_decoys`. An index takes the options of its decoy, which `collMod` of release 0.6.0 changes."""
+    """Remove the decoy without entries that release 0.7.0 stores before each index that allows many nulls.
+
+    The index takes the options of its decoy, because a `collMod` of release 0.6.0 has changed only these.
+    """
     decoys = {one.name: one.options for one in stored if _is_decoy(one)}
     indexes = []
     for index in stored:

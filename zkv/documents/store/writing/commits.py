@@ -22,7 +22,6 @@ from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge
 from zkv.documents.store.capped.options import Cap, cap_of, refuse_in_transaction
 from zkv.documents.store.catalogue.catalogue import check, is_current
 from zkv.documents.store.catalogue.state import StoreState, attempts
-from zkv.documents.store.changes.descriptions import commit_fields
 from zkv.documents.store.changes.transaction_steps import commit_number
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Index, Namespace, Rename
@@ -303,11 +302,10 @@ def _commit_all(
     shared = shared_entries(collection, changes)
     owners = (yield from requests.read_many_rows(shared, limits.READ_ROWS)) if shared else {}
     journal = state.journal
-    fields = commit_fields(state.catalogue.stamp()) if state.catalogue.clock.wants_stamps and changes else b""
     try:
         operations = [
             *conditions,
-            *operations_of(collection, changes, owners, fields if journal is None else None, number),
+            *operations_of(collection, changes, owners, number, describes=journal is None),
         ]
         steps = commit(state, collection, buckets, operations, recorded, in_parts=in_parts)
         result = yield from (in_turn(state, collection, buckets, steps) if homes else steps)

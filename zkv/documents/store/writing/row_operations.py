@@ -182,12 +182,13 @@ def operations_of(
     collection: Collection,
     changes: Sequence[Change],
     owners: Mapping[bytes, Row | None],
-    shared: bytes | None,
     commit: int,
+    *,
+    describes: bool,
 ) -> list[AtomicOperation]:
     """Build the row operations for these changes, in their order. One document can have several changes.
 
-    `owners` has the rows under the keys of `shared_entries`. `shared` is the result of `commit_fields`. It is None in a
+    `owners` has the rows under the keys of `shared_entries`. `describes` is False in a
     transaction, which describes its changes in its own journal. A `commit` other than 0 is that of a `Journal`.
 
     The documents come before the entries. So a duplicate entry is reported only if the documents were current.
@@ -201,7 +202,7 @@ def operations_of(
     pieces: list[AtomicOperation] = []
     counts: dict[int, int] = {}
     has_repetitions = len(first) < len(changes)
-    needs_journal, is_described = has_repetitions or bool(shared or commit), False
+    needs_journal, is_described = has_repetitions or bool(commit), False
     for key, before in first.items():
         bucket, _, _, _, after, description, _, _, _ = last[key]
         version = before.row.version if before is not None else 0
@@ -215,10 +216,8 @@ def operations_of(
             needs_journal = True
         if before is None or after is None:
             counts[bucket] = counts.get(bucket, 0) + (after is not None) - (before is not None)
-    if shared is not None and (needs_journal or is_described):
-        operations = (
-            _with_descriptions(collection, changes, writes, shared, commit, needs_journal=needs_journal) + pieces
-        )
+    if describes and (needs_journal or is_described):
+        operations = _with_descriptions(collection, changes, writes, commit, needs_journal=needs_journal) + pieces
     else:
         operations = [*writes.values(), *pieces]
     if owners or has_repetitions:
@@ -255,7 +254,6 @@ def _with_descriptions(
     collection: Collection,
     changes: Sequence[Change],
     writes: Mapping[bytes, AtomicOperation],
-    shared: bytes,
     commit: int,
     *,
     needs_journal: bool,
@@ -272,7 +270,7 @@ def _with_descriptions(
         changes = sorted(changes, key=lambda change: change.bucket)  # so each bucket needs one step
     journal = Journal(commit)
     record(journal, collection, changes)
-    return journal.rows(writes, shared)
+    return journal.rows(writes, b"")
 
 
 def _merged_entries(changes: Sequence[Change], owners: Mapping[bytes, Row | None]) -> list[AtomicOperation]:

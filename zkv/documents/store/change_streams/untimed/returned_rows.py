@@ -1,6 +1,6 @@
-"""Says in the terms of release 0.6.0 which events a merge by time has returned, so that its gateways repeat none.
+"""Says by positions which events a merge by time has returned, so that `BucketOrder` repeats none.
 
-Such a gateway ignores the time in a token. A cursor alone is too early if a change was returned before another one of
+It has another order within a commit. A cursor alone is too early if a change was returned before another one of
 its shard that has a lower version and a later time. The key of that change then gets a range of its own.
 """
 
@@ -17,7 +17,7 @@ from zkv.documents.store.change_streams.untimed.progress import furthest
 from zkv.documents.store.changes.feed import position_at
 from zkv.documents.store.layout.keys import DESCRIPTION, INDEXES, SLASH
 
-_FURTHER_RANGES_MAX: Final = 64  # keeps tokens small; beyond it, a gateway of release 0.6.0 repeats events
+_FURTHER_RANGES_MAX: Final = 64  # keeps tokens small; beyond it, `BucketOrder` can repeat a part of a commit
 
 
 class ReturnedRows:

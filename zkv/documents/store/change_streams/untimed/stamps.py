@@ -12,11 +12,6 @@ from zkv.documents.store.changes.cluster_time import INEXACT, OF_CLUSTER, is_bui
 READ_BIT: Final = 2
 
 
-def tag_bits(number: int) -> int:
-    """Return the low bits of the stamps of a gateway with this number, which is below 8,190."""
-    return (3 + 2 * number) << 2
-
-
 def tag_of(time: int) -> int:
     """Return the tag of the process that can have given out this time as a stamp, or 0."""
     return time % 2**16 >> 2 if time & INEXACT and not is_built(time) else 0

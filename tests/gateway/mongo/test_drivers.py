@@ -133,6 +133,19 @@ def test_a_transaction_writes_everything_or_nothing(client, people):
     assert people.find_one({"_id": 2})["age"] == 2
 
 
+@pytest.mark.parametrize("field", ["_id", "code"])
+def test_a_transaction_does_not_count_its_insert_beside_that_of_another_client(client, field):
+    seats = client.hall[f"seats_by_{field}"]
+    seats.create_index("code", unique=True)
+    with client.start_session() as session:
+        session.start_transaction()
+        seats.insert_one({"code": 0, field: 1}, session=session)
+        seats.insert_one({"code": 2, field: 1})
+        with pytest.raises(OperationFailure) as conflict:
+            seats.count_documents({}, session=session)
+    assert conflict.value.has_error_label("TransientTransactionError")
+
+
 @pytest.mark.release  # pymongo waits 30 s for the gateway that has its cursor
 def test_writes_and_change_streams_go_on_when_the_primary_gateway_ends(zkv_cluster, first_gateway, client):
     """The last test: the gateway of the others ends."""

@@ -1,8 +1,8 @@
 """Lets a transaction insert without a read: it assumes that the keys are new and the cached indexes are current.
 
 The assumed rows are conditions of the commit and of any validation, like rows that were read. They are also read with
-the next read of documents, so no query sees them. A wrong assumption is a conflict. So only an attempt that can be
-repeated may assume, and its repetition reads.
+the next read of documents, and count as reads from then on (rule 88). A wrong assumption is a conflict. So only an
+attempt that can be repeated may assume, and its repetition reads.
 """
 
 from collections.abc import Sequence

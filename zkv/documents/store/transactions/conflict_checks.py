@@ -48,7 +48,7 @@ class Reads:
     during a check.
 
     - `ranges`: the condition for each scanned page, with the searches that have used it.
-    - `rows`: the version of each row that an operation has read by its key, or 0 if it was absent.
+    - `rows`: the version of each row that was read by its key, also as a condition of a write; 0 if it was absent.
     - `replies`: all replies since the last check. The caller passes each of its reads to `replies.to`.
     - `fetched`: the keys whose rows have arrived since the moment last moved. The caller adds them.
     """
@@ -72,7 +72,7 @@ class Reads:
         self._add_range(check, () if search is None else (search,))
 
     def add_rows(self, rows: Mapping[bytes, Row | None]) -> None:
-        """Record the versions of rows that an operation gets, for the next `check`. Known keys are ignored."""
+        """Record the versions of rows that an operation relies on, for the next `check`. Known keys are ignored."""
         for key, row in rows.items():
             if key not in self.rows:
                 self.rows[key], value = row or (0, b"")

@@ -42,6 +42,13 @@ FAULTS = (
         "if self.conflict or not self._reads.is_checked:",
         "if self.conflict:",
     ),
+    _simulated(
+        "keys of inserts are no reads",
+        _OF_ATTEMPTS,
+        "zkv/documents/store/transactions/transaction.py",
+        "self._reads.add_rows(rows)",
+        "self._reads.add_rows({key: rows[key] for key in shown})",
+    ),
     _simulated("stamp of a page ignores gaps", _OF_ATTEMPTS, _MOMENT, "has_gaps=True", "has_gaps=False"),
     _simulated("deletions are not remembered", _OF_NODE, _ROWS, "if self.deletions is not None and ", "if False and "),
     _simulated(

@@ -16,6 +16,7 @@ def test_one_order_explains_all_attempts(event: str) -> None:
     reports = [simulate(seed, Plan(crossed=True, include=(DOCUMENT_TRANSACTIONS, event))) for seed in (1, 2, 3)]
     assert [failure for report in reports for failure in report.failures] == []
     assert all(report.outcomes[f"{DOCUMENT_TRANSACTIONS} commits"] for report in reports)
+    assert any(report.outcomes[f"{DOCUMENT_TRANSACTIONS} results without a commit"] for report in reports)
     assert any(event in report.coverage.get(DOCUMENT_TRANSACTIONS, ()) for report in reports)
 
 

@@ -5,6 +5,7 @@ from itertools import permutations
 import pytest
 
 from zkv.core.cluster_clock import Reading
+from zkv.core.commit_times import time_at, wall_ms_at
 from zkv.core.coordinator.nodes.time_of_day import TimeOfDay
 from zkv.core.shardmap.messages import NodeInfo
 
@@ -35,3 +36,13 @@ def test_of_two_machines_the_one_that_was_not_set_counts(error_s):
 
 def test_single_machine_has_a_time_at_its_first_heartbeat():
     assert times_after([("a1", 0), ("a2", 0)], ("a", 0)) == [TRUE_S, TRUE_S]
+
+
+@pytest.mark.parametrize(("ahead_ms", "advanced_ms"), [(500, 0), (3_000, 2_000), (8 * 3_600_000, 5_000)])
+@pytest.mark.parametrize("every_ms", [1, 100])
+def test_times_that_are_ahead_advance_at_half_speed_until_the_time_of_day_is_near(ahead_ms, advanced_ms, every_ms):
+    time, first_ms = TimeOfDay(), TRUE_S * 1_000 + ahead_ms
+    time.decide(Reading("coordinator", "a", TRUE_S), {}, 0)
+    for now_ms in range(0, 10_001, every_ms):
+        time.follow(time_at(first_ms), now_ms)
+    assert wall_ms_at(time.highest) - first_ms == pytest.approx(advanced_ms, abs=1)

@@ -84,7 +84,8 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         call = Call(gateway, peer, request, command)
         wanted = wanted_replicas(request.body) if "writeConcern" in request.body else None
         mark = OF_READ if command.is_on_data or request.name in _WRITES else OF_GATEWAY
-        start = gateway.times.start(None if command.right is Needs.NOTHING else request.body.get("$clusterTime"), mark)
+        given = None if command.right is Needs.NOTHING else request.body.get("$clusterTime")
+        start = gateway.times.start(given, mark, only_reads=mark == OF_READ and call.is_read)
         if not _shows_earlier(request.name, request.body):
             time = start
             call.before_request = time.before_request if request.name in _WRITES else None

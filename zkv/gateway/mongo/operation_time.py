@@ -107,10 +107,12 @@ class ReplyTimes:
         self._last_name = 0
         self._offset_ms = -inf  # the cluster's time is at least this far ahead of the monotonic clock
 
-    def start(self, given: object, mark: int) -> CommandTime:
+    def start(self, given: object, mark: int, *, only_reads: bool = False) -> CommandTime:
         """Return the time of a command that begins now, after its `given` `$clusterTime`, or 0 if there is none.
 
         The time advances while the gateway is idle, but neither a wrong clock nor a driver can move it far ahead.
+        If another gateway may not follow it, the client's next write can be earlier. A command that `only_reads`
+        promises nothing about that write, so its time stays exact.
         """
         seen, now_ms, monotonic_ms = self._seen.highest, machine.wall_s() * 1_000, machine.monotonic_s() * 1_000
         if seen <= EARLIEST:
@@ -118,11 +120,11 @@ class ReplyTimes:
         self._offset_ms = max(self._offset_ms, wall_ms_at(seen) - monotonic_ms)
         time = max(seen, time_at(int(min(now_ms, monotonic_ms + self._offset_ms))))
         sent = sent_time(given)
-        if (sent >> 32) * 1_000 < now_ms + CLUSTER_MARGIN_MS // 2:
+        is_passed_on = (sent >> 32) * 1_000 < now_ms + CLUSTER_MARGIN_MS // 2  # or the driver passes on `sent` instead
+        if is_passed_on:
             time = max(time, sent)
-        else:  # the driver will pass on that time instead of ours
-            mark = OF_CLUSTER
-        if (time >> 32) * 1_000 > now_ms + GATEWAY_MARGIN_MS // 2:  # another gateway may not follow it
+        is_followed = is_passed_on and (time >> 32) * 1_000 <= now_ms + GATEWAY_MARGIN_MS // 2
+        if not is_followed and not only_reads:
             mark = OF_CLUSTER
         time = marked(time, mark) if mark == OF_READ else self._inexact.tagged(time, mark)
         self._seen.follow(time)

@@ -215,7 +215,7 @@ class NodeRegistry:
         """Return the acknowledgement. It has the cluster's time while all processes know commit times."""
         time, now_ms = self._time, self._liveness.now_ms
         time.record(alive.node, alive.clock, now_ms)
-        time.highest = max(time.highest, alive.time)
+        time.follow(alive.time, now_ms)
         if self._state.protocol < COMMIT_TIMES.since:
             return HeartbeatAck(alive.number, known=True)
         if time.is_due(now_ms):

@@ -6,15 +6,18 @@ from math import isfinite
 from typing import Final
 
 from zkv.core.cluster_clock import TOLERANCE_S, Reading
+from zkv.core.commit_times import later_by, wall_ms_at
 from zkv.core.shardmap.messages import NodeInfo, NodeState
 from zkv.ids import NodeId
 
 _DECIDE_MS: Final = 200
+_AHEAD_MS: Final = 1_000  # a new leader's times can be half as far ahead of the time of day
+_SLOWDOWN: Final = 2  # of times that are further ahead
 _COORDINATOR: Final = NodeId("")
 
 
 class TimeOfDay:
-    """The median of the machines' clocks, and the `highest` time that a node has reported.
+    """The median of the machines' clocks, and the `highest` commit time, which all nodes follow.
 
     Each clock is kept as its offset from the coordinator's monotonic clock. So a node that is down keeps its vote.
     """
@@ -24,12 +27,27 @@ class TimeOfDay:
         self._clocks: dict[NodeId, tuple[str, int]] = {}  # machine and offset, the latest reading last
         self._offset_ms: int | None = None
         self._decide_at_ms = 0
+        self._advanced_ms: int | None = None  # set while `highest` is ahead of the time of day
 
     def record(self, node: NodeId, reading: Reading | None, now_ms: int) -> None:
         """Note what a node's clock shows now."""
         if reading is not None and isfinite(reading.wall_s):
             self._clocks.pop(node, None)
             self._clocks[node] = (reading.machine, int(reading.wall_s * 1_000) - now_ms)
+
+    def follow(self, time: int, now_ms: int) -> None:
+        """Raise `highest` to a node's time. While it is ahead of the time of day, also advance it at half speed.
+
+        Shards and gateways count seconds of commit time. So it must not stand still after a correction of the clocks.
+        """
+        if self._advanced_ms is not None and (step_ms := (now_ms - self._advanced_ms) // _SLOWDOWN) > 0:
+            self.highest = later_by(self.highest, step_ms)
+            self._advanced_ms += step_ms * _SLOWDOWN
+        self.highest = max(self.highest, time)
+        if not 0 < self.wall_ms(now_ms) < wall_ms_at(self.highest) - _AHEAD_MS:
+            self._advanced_ms = None
+        elif self._advanced_ms is None:
+            self._advanced_ms = now_ms
 
     def is_due(self, now_ms: int) -> bool:
         """Whether `decide` should be called."""

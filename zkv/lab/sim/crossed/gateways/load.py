@@ -23,7 +23,13 @@ from zkv.lab.sim.crossed.gateways.shard_keys import SHARD_KEYS, ShardKeys
 from zkv.lab.sim.crossed.gateways.stream_times import STREAM_TIMES, StreamTimes
 from zkv.lab.sim.crossed.gateways.trees import Trees
 from zkv.lab.sim.crossed.gateways.use import Use
-from zkv.lab.sim.crossed.gateways.wrong_clocks import scatter_clocks, set_clocks_apart, skew_clock
+from zkv.lab.sim.crossed.gateways.wrong_clocks import (
+    CORRECTED_CLOCKS,
+    jump_and_return,
+    scatter_clocks,
+    set_clocks_apart,
+    skew_clock,
+)
 from zkv.lab.sim.crossed.points import Points
 from zkv.lab.sim.crossed.scene import Event, Scene
 from zkv.lab.sim.gateways.processes import GatewayProcesses
@@ -72,6 +78,7 @@ class GatewayLoad:
         self._processes = GatewayProcesses(scene.world, scene.report, scene.testbed.new_program, _GATEWAYS, protocols)
         self._uses = [_USES[name][1](self._processes.driver, scene.world.rng(name), _SCALE, scene) for name in uses]
         clocks = [*scene.cluster.servers(), *[one.process for one in self._processes.gateways]]
+        self._clocks = [one.clock for one in clocks]
         self._times = CommitTimeChecker(scene.world, scene.cluster.nodes, clocks) if STREAM_TIMES in uses else None
         self._points = Points(scene, self._on_state)
         self._restorable: list[tuple[Rows, int, int]] = []
@@ -84,6 +91,8 @@ class GatewayLoad:
         own: dict[str, Event] = {name: partial(self._command, name) for name in (matrix.FLUSH, matrix.RENAME)}
         if any(isinstance(use, ShardKeys | StreamTimes) for use in self._uses):
             own = {_GATEWAY_KILL: self._kill_gateway}
+        if self._times:
+            own[CORRECTED_CLOCKS] = partial(jump_and_return, self._processes.gateways)
         return own | {
             matrix.WRONG_CLOCK: partial(scatter_clocks if self._times else skew_clock, self._processes.gateways),
             matrix.SPLIT: self._split,
@@ -118,6 +127,8 @@ class GatewayLoad:
         processes, scene = self._processes, self._scene
         assert self._running is not None, "the uses have begun"
         processes.wait_for(self._running)
+        for clock in self._clocks:
+            clock.ahead_s = 0
         processes.wait_until_serving()
         if self._restorable:
             scene.complete("the last point", self._points.read_last())

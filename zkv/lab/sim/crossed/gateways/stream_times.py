@@ -4,6 +4,7 @@ One stream follows the database from its beginning. At the end, its events must 
 `stream_model.py` compares all commits, copies and other streams with them. The run's outcomes count these checks.
 """
 
+import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -21,7 +22,7 @@ from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.changes.cluster_time import is_reading_time, stamp_of
 from zkv.documents.store.layout import keys
 from zkv.lab.loads.driver import DATABASE, Document, Driver
-from zkv.lab.loads.load import Scale, Step, expect, persist
+from zkv.lab.loads.load import Scale, Step, WrongReply, expect, persist
 from zkv.lab.loads.mongo_indexes import allowed
 from zkv.lab.loads.mongo_load import MongoLoad, all_of, update
 from zkv.lab.sim.crossed import matrix
@@ -39,6 +40,7 @@ _PAUSE_S: Final = 0.5
 _WAIT_MS: Final = 600
 _OPEN_MS: Final = 60_000  # a start from before a collection was cut takes several round trips for each bucket
 _LAST_WAITS: Final = 30  # for an event that must come
+_EXACT_TRIES: Final = 60  # of a copy after the faults; the nodes may first have to reach a gateway's time
 _DROPS: Final = 0.4  # the share of the steps of one client that drop or rename a collection
 
 
@@ -194,6 +196,7 @@ class StreamTimes(Use, MongoLoad):
         if log.events:
             await self._read_to_end(log, self._from_event(self.rng.choice(log.events).time))
         await self._follow_copy(log)
+        await self._follow_new_copy()
 
     async def _complete_log(self) -> EventLog:
         """Read the database's stream until it has all that any client has seen, and gives the present collections."""
@@ -247,6 +250,29 @@ class StreamTimes(Use, MongoLoad):
                 expect(contents, log.states[-1][copy.name], f"the stream after {copy}")
                 self.counts["copies followed to the end"] += 1
                 return
+
+    async def _follow_new_copy(self) -> None:
+        """Whatever the clocks have shown, a stream can begin exactly at a new copy, and has the next write."""
+        name, value = NAMES[1], self.unique()
+        for _ in range(_EXACT_TRIES):
+            await persist(
+                partial(self.write, update(name, {"_id": -1}, {"$set": {"value": self.unique()}}, upsert=True))
+            )
+            time = (await persist(partial(self._copy_of, name))).time
+            if is_exact(time) and not is_reading_time(stamp_of(time)):
+                break
+            await asyncio.sleep(_PAUSE_S)
+        else:
+            raise WrongReply(f"no stream can begin exactly at a copy after the faults, which has the time {time}")
+        await persist(partial(self.write, update(name, {"_id": -1}, {"$set": {"value": value}})))
+        reading = Reading(name, time)
+
+        def has_write() -> bool:
+            return reading.has_ended or value in [event.value for event in reading.events]
+
+        await persist(partial(self._read, reading, _LAST_WAITS, has_write))
+        expect(has_write(), True, f"whether the stream after a new copy at {time} has the next write")
+        self.counts["new copies followed"] += 1
 
 
 def _refusals(reading: Reading) -> tuple[int, ...]:

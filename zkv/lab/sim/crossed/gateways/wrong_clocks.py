@@ -1,4 +1,4 @@
-"""The events that give processes a wrong time of day, and a check of the gateways' time (rule 75)."""
+"""The events that give processes a wrong time of day, and a check of the gateways' time (rules 75 and 98)."""
 
 from collections.abc import Sequence
 from random import Random
@@ -13,8 +13,12 @@ from zkv.lab.sim.gateways.gateway import SimGateway
 _ERRORS_S: Final = (7_200, 1_000_000)  # more than the TTLs of the uses, so their models notice an early expiry too
 _ERROR_S_MAX: Final = 10.0  # of a gateway's time: the tolerance, and a slow first comparison
 _APART_S: Final = (0.4, 300.0, 300.0)
+_HOURS_AHEAD: Final = (1, 8, 30)
+_AHEAD_FOR_S: Final = (0.3, 1.0, 2.0)
+_CORRECTION_GAPS_S: Final = (0.0, 0.0, 0.05, 0.3)
 _CHECKS: Final = (3, 15)
 _CHECK_S: Final = 0.1
+CORRECTED_CLOCKS: Final = "corrected clocks"
 
 
 def skew_clock(gateways: Sequence[SimGateway], scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
@@ -50,6 +54,21 @@ def scatter_clocks(gateways: Sequence[SimGateway], scene: Scene, shard: Shard, r
     scene.coverage.strike(matrix.WRONG_CLOCK, scene.shards(Place(shard.table)))
     set_clocks_apart(gateways, scene, rng)
     yield Pause(_CHECK_S)
+
+
+def jump_and_return(gateways: Sequence[SimGateway], scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Set all clocks hours ahead for a moment, and then correct one after the other."""
+    scene.coverage.strike(CORRECTED_CLOCKS, scene.shards(Place(shard.table)))
+    processes = [*scene.cluster.servers(), *[one.process for one in gateways]]
+    hours, gap_s = rng.choice(_HOURS_AHEAD), rng.choice(_CORRECTION_GAPS_S)
+    scene.world.log(f"all clocks are {hours} h ahead")
+    for process in processes:
+        process.clock.ahead_s = hours * 3_600
+    yield Pause(rng.choice(_AHEAD_FOR_S))
+    for process in rng.sample(processes, len(processes)):
+        process.clock.ahead_s = 0
+        scene.world.log(f"the clock of {process.name} is corrected")
+        yield Pause(gap_s)
 
 
 def set_clocks_apart(gateways: Sequence[SimGateway], scene: Scene, rng: Random) -> None:

@@ -179,6 +179,15 @@ def test_a_ttl_index_without_a_gateway_is_a_problem() -> None:
             assert "TTL indexes of collection shop.expiring;" in str(warnings(load_whole_state(app.client)))
 
 
+def test_health_names_a_dropped_unique_index(app: zkv.App) -> None:
+    loaded = app.collection("loaded", User, indexes=[zkv.Index("email", unique=True)])
+    loaded.ensure_indexes()
+    loaded.raw.drop_index("email_1")
+    assert f"{app.name}.loaded.email_1" in str(warnings(load_whole_state(app.client)))
+    loaded.ensure_indexes()
+    assert "loaded.email_1" not in str(warnings(load_whole_state(app.client)))
+
+
 @dataclass
 class Contact:
     id: int

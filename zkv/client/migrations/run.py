@@ -160,6 +160,7 @@ class _CollectionRun:
         report.warnings += ended_rules(self._name, before, after)
         yield from self._undeclared_indexes(found.undeclared, prune=prune)
         if not report.is_check:
+            yield from self._indexes.forget_absent(prune=prune)
             forms = [one.form for one in self._declared.models]
             yield from self._store.renew_guard_indexes(self._namespace, forms, prune=prune)
 

@@ -17,8 +17,10 @@ from zkv.documents.errors import Code, DocumentError, WriteConflict
 from zkv.documents.store.catalogue.catalogue import check, read_rows, rows_with_prefix
 from zkv.documents.store.catalogue.known_declarations import Declared, FailedBuild, KnownDeclarations, Status
 from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.index_builds.absent_indexes import mark_absent
 from zkv.documents.store.index_builds.builds import try_build
 from zkv.documents.store.indexes.declared import (
+    RETIRED,
     fingerprint,
     is_enforced,
     is_same,
@@ -38,7 +40,6 @@ from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.writing.second_nulls import null_paths
 
 Specs = Sequence[Mapping[str, Any]]
-RETIRED: Final = b"retired"  # the value of a record after a migration has dropped or replaced its index
 _BUILD_PAUSE_MS: Final = 10_000
 
 
@@ -91,7 +92,7 @@ class Declarations:
         return found
 
     def new_differences(self, collection: Collection) -> Steps[list[Declared]]:
-        """Return the indexes that are not exactly as declared. A client gets each of them once.
+        """Return the indexes that are not exactly as declared. A client gets and marks each of them once.
 
         A record can be newer than the state, and then its index only seems absent. So an outdated state has no result.
         """
@@ -104,6 +105,7 @@ class Declarations:
             return []
         found = [one for one in found if one.fingerprint not in reported]  # a concurrent call may have been first
         reported.update(one.fingerprint for one in found)
+        yield from mark_absent(current, [one.definition for one in found if not is_enforced(one.definition, current)])
         return found
 
     def build(self, *, is_explicit: bool = False) -> Steps[Collection]:

@@ -14,11 +14,13 @@ from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.catalogue import check, read_rows
 from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.index_builds.absent_indexes import delete_marks
 from zkv.documents.store.index_builds.builds import await_build, remove, try_build
-from zkv.documents.store.index_builds.declarations import RETIRED, Specs, definitions
+from zkv.documents.store.index_builds.declarations import Specs, definitions
 from zkv.documents.store.index_builds.duplicates import DuplicateFinder
 from zkv.documents.store.indexes.declared import (
     REPLACEMENT,
+    RETIRED,
     can_become,
     is_same,
     is_same_declaration,
@@ -123,6 +125,13 @@ class IndexMigration:
             elif (yield from remove(self._state, collection, undeclared, _records(collection, undeclared, []))):
                 dropped.append(undeclared[0].name)
         return dropped
+
+    def forget_absent(self, *, prune: bool) -> Steps[None]:
+        """End the warnings about absent indexes that a declared one has replaced, and with `prune` about all others."""
+        collection, wanted = yield from self._read()
+        if collection.id and all(_source(collection, index) is not None for index in wanted):
+            names = {index.name for index in wanted}
+            yield from delete_marks(collection, lambda name: prune or name in names)
 
     def _read(self) -> Steps[tuple[Collection, list[Index]]]:
         """Return the current collection, which has no id if it is absent, and the indexes that it should have."""

@@ -10,6 +10,8 @@ from zkv.documents.store.layout.keys import DECLARED
 from zkv.documents.values import encode_key
 
 REPLACEMENT: Final = ".replacement-"  # between the final name and the number, in a temporary name
+RETIRED: Final = b"retired"  # the value of a record after a migration has dropped or replaced its index
+FINGERPRINT_BYTES: Final = 16
 _NEUTRAL: Final = {"expireAfterSeconds": None, "hidden": False}  # the options that do not change the entries
 
 
@@ -18,7 +20,12 @@ def fingerprint(index: Index) -> bytes:
     options = {name: value for name, value in _as_declared(index).options.items() if value is not None}
     options |= {flag: bool(options.get(flag)) for flag in ("unique", "sparse", "hidden")}
     definition = [index.name, [path for path, _ in index.fields], _with_sorted_fields(options)]
-    return blake2b(encode_key(definition), digest_size=16).digest()
+    return blake2b(encode_key(definition), digest_size=FINGERPRINT_BYTES).digest()
+
+
+def rule_fingerprint(index: Index) -> bytes:
+    """A `fingerprint` that stays the same if the index gets another name or expiry, or is hidden."""
+    return fingerprint(index._replace(name="", options={**index.options, **_NEUTRAL}))
 
 
 def record_key(collection: Collection, index: Index) -> bytes:

@@ -157,7 +157,7 @@ class App:
     def collection(self, name: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "Collection": ...
     @overload
     def collection(
-        self, name: str, model: type[T], *, indexes: "Indexes" = (), times: "Times" = "exact"
+        self, name: str, model: type[T], *, indexes: "Indexes" = (), times: "Times" = "exact", as_stored: bool = False
     ) -> "TypedCollection[T]": ...
     def collection(
         self,
@@ -166,6 +166,7 @@ class App:
         *,
         indexes: "Indexes" = (),
         times: "Times" = "exact",
+        as_stored: bool = False,
         codec_options: "CodecOptions[Any] | None" = None,
     ) -> "Collection | TypedCollection[T]":
         """Return a collection of documents, which its first insert creates. This sends no request.
@@ -174,11 +175,13 @@ class App:
         - `indexes` of the model: names of fields, or `Index` objects. They are created before the first write.
         - `times`: "exact" refuses a datetime of the model unless it is in UTC and has whole milliseconds. "utc"
           converts it. "naive" is for datetimes without a zone, and also drops their microseconds.
+        - `as_stored`: filters see stored values, a replacement keeps no field, None counts in a unique index, a dropped
+          index is built again, and nothing hidden is built.
         - `codec_options`, without a model: see `Client.documents`.
         """
         database = self.client.documents(self._name, codec_options=codec_options)
         database._scope = database._scope._replace(ask=self._connection.ask)
-        collection = database.collection(name, model, indexes=indexes, times=times)
+        collection = database.collection(name, model, indexes=indexes, times=times, as_stored=as_stored)
         self._declared.add_collection(collection)
         return collection
 

@@ -124,7 +124,7 @@ class AsyncApp:
     def collection(self, name: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "AsyncCollection": ...
     @overload
     def collection(
-        self, name: str, model: type[T], *, indexes: "Indexes" = (), times: "Times" = "exact"
+        self, name: str, model: type[T], *, indexes: "Indexes" = (), times: "Times" = "exact", as_stored: bool = False
     ) -> "AsyncTypedCollection[T]": ...
     def collection(
         self,
@@ -133,11 +133,12 @@ class AsyncApp:
         *,
         indexes: "Indexes" = (),
         times: "Times" = "exact",
+        as_stored: bool = False,
         codec_options: "CodecOptions[Any] | None" = None,
     ) -> "AsyncCollection | AsyncTypedCollection[T]":
         database = self.client.documents(self._name, codec_options=codec_options)
         database._scope = database._scope._replace(ask=self._connection.ask)
-        collection = database.collection(name, model, indexes=indexes, times=times)
+        collection = database.collection(name, model, indexes=indexes, times=times, as_stored=as_stored)
         self._declared.add_collection(collection)
         return collection
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Generic, NamedTuple, ParamSp
 from bson import ObjectId
 
 from zkv.client import guards, runners
+from zkv.client.declared_models import DeclaredModels
 from zkv.client.runners import Ask
 from zkv.client.shared_methods import defined_by
 from zkv.client.slow_query_log import log_slow_query
@@ -82,6 +83,7 @@ class Scope(NamedTuple, Generic[A]):
     buffer: TransactionBuffer | None = None
     run_joined: Callable[[Steps[Any]], Any] | None = None
     add_migration: Callable[[Spec, Callable[..., Any]], None] | None = None
+    models: DeclaredModels | None = None
 
     def store(self) -> DocumentStore:
         """Return the store for an operation that begins now. Raises InvalidRequest if the transaction has ended."""
@@ -100,7 +102,7 @@ class Scope(NamedTuple, Generic[A]):
         def run_joined(steps: "Steps[Any]") -> Any:  # without quotes, each call would build the type
             return txn._run(ask, joined.within(txn._buffer, steps), txn._timeout_s)
 
-        return Scope(self.ask, self.client_store, self.types, txn._buffer, run_joined)
+        return Scope(self.ask, self.client_store, self.types, txn._buffer, run_joined, None, self.models)
 
     def id_read(self, namespace: Namespace, filter: object) -> IdRead | None:
         """The one read that usually answers `find_one(filter)`, without a cursor or a meter, or None."""

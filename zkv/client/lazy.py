@@ -12,6 +12,7 @@ from zkv.client.arguments import Given, KeyFile, deadline_after
 from zkv.client.async_io import AsyncIo
 from zkv.client.cache import ClientCache
 from zkv.client.client import Client
+from zkv.client.declared_models import models_of
 from zkv.client.io_thread import IoThread
 from zkv.client.socket_loop import SocketLoop, open_sockets, target_of
 from zkv.core.client.durations import Duration
@@ -122,8 +123,9 @@ class AsyncLazyClient(AsyncClient):
 
 
 def connecting_like(client: Client | AsyncClient, lazy: L) -> L:
-    """Give a new lazy client the cluster, login and timeout of `client`, and return it."""
+    """Give a new lazy client the cluster, login, timeout and declared models of `client`, and return it."""
     lazy._timeout_ms = client._timeout_ms
+    vars(lazy)["_models"] = models_of(client)
     if isinstance(client, LazyClient | AsyncLazyClient):
         lazy._addresses, lazy._open_sockets = client._addresses, client._open_sockets
     else:

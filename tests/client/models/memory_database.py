@@ -6,6 +6,7 @@ from typing import Any
 
 import zkv
 from tests.documents.store.shop import Shop
+from zkv.client.declared_models import DeclaredModels
 from zkv.client.documents import Scope, _run
 from zkv.client.migrations.declarations import DeclaredCollection
 from zkv.client.migrations.report import MigrationReport
@@ -19,7 +20,7 @@ def database(shop: Shop) -> zkv.Database:
         return SimpleNamespace(result=partial(shop.memory.ask, request), error=lambda: None)
 
     store = shop.new_client()
-    return zkv.Database(Scope(ask, lambda: store), "shop")
+    return zkv.Database(Scope(ask, lambda: store, models=DeclaredModels()), "shop")
 
 
 def migrate(*handles: Any) -> None:
@@ -29,6 +30,12 @@ def migrate(*handles: Any) -> None:
     run = _CollectionRun(scope.client_store(), models[0].namespace, declared, MigrationReport(False))
     _run(scope, run.text_marks())
     _run(scope, run.documents(lambda *_: None))
+
+
+def build_guard_indexes(handle: Any, *, prune: bool = False) -> None:
+    """Build the hidden indexes of a collection as a migration does, and change no document."""
+    scope, declared = handle._scope, handle._declared
+    _run(scope, scope.client_store().renew_guard_indexes(declared.namespace, [declared.form], prune=prune))
 
 
 def holding(model: Any, *documents: dict[str, Any], indexes: Any = (), shop: Shop | None = None) -> Any:

@@ -12,7 +12,7 @@ from pydantic import BaseModel, create_model, model_validator
 
 import zkv
 from tests.client.models.carts import Bill, Card, Cart, Line, Renamed
-from tests.client.models.memory_database import database, holding
+from tests.client.models.memory_database import build_guard_indexes, database, holding
 from tests.client.models.orders import AT, DAY, DOCUMENT, ID, ORDERS, VALUES, models
 from tests.documents.store.shop import Shop
 from zkv.documents.store.layout.collection import Namespace
@@ -114,6 +114,8 @@ def test_default_counts_in_a_stored_document_but_not_in_an_inserted_one() -> Non
 def test_page_over_missing_defaults_reads_few_documents(query: Any, sort: Any, ids: list[int]) -> None:
     documents = [{"rank": at} | ({"credits": 10} if at % 2 else {}) for at in range(1_000)]
     carts = holding(Cart, *documents, {"credits": 9, "rank": 5}, indexes=[zkv.Index([("credits", 1), ("rank", 1)])])
+    assert [one.id for one in carts.find(query, sort=sort, limit=3)] == ids
+    build_guard_indexes(carts)
     assert [one.id for one in carts.find(query, sort=sort, limit=3)] == ids
     assert carts.find(query, sort=sort, limit=3).explain()["executionStats"]["totalDocsExamined"] < 10
 
@@ -232,8 +234,9 @@ def test_model_with_extras_decides_about_them() -> None:
     things.replace_one({}, Open(a=1))
     assert things.raw.find_one() == {"_id": 0, "n": 1, "a": 1}
     assert holding(Closed, {"of_other_model": 1}).replace_one({}, Closed(n=2)).modified_count == 1
-    with pytest.raises(zkv.DocumentError, match="an invalid Closed"):
-        holding(Closed, {"n": 1, "of_new_release": 1}).replace_one({}, Closed(n=2))
+    things = holding(Closed, {"n": 1, "leftover": 1})
+    things.replace_one({}, Closed(n=1))
+    assert things.find_one() == Closed(n=1)
 
 
 def test_text_of_a_time_in_another_zone_is_found_and_stays_writable() -> None:

@@ -215,7 +215,7 @@ def test_text_within_a_field_is_found(path: str, has_index: bool) -> None:
     stored = {"times": ["09:00:00", "10:00"], "slots": [{"at": "10:00"}], "by_day": {"monday": "10:00"}}
     weeks = holding(Week, stored, indexes=[path] if has_index else [])
     assert weeks.count_documents({path: time(10)}) == 1
-    assert weeks.count_documents({path: "10:00"}) == 0
+    assert weeks.count_documents({path: "10:00"}) == 1
 
 
 @pytest.mark.parametrize("has_index", [False, True])

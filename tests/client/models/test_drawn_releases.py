@@ -5,12 +5,14 @@ import operator
 import random
 from datetime import date
 from decimal import Decimal
-from typing import Annotated, Any, NamedTuple
+from functools import partial
+from typing import Annotated, Any, Literal, NamedTuple
 from uuid import UUID
 
 import msgspec
 import pydantic
 import pytest
+from typing_extensions import TypeAliasType
 
 import zkv
 from tests.client.models.memory_database import database
@@ -142,17 +144,18 @@ class Release:
         }
 
 
-def check_pair(seed: int) -> None:
+def check_pair(seed: int, asked: Any = None) -> None:
     draw, shop = random.Random(seed), Shop()
     shop.memory = CutMemory()
     changes = {"a": CHANGES[0], "b": draw.choice(CHANGES), "c": draw.choice(CHANGES + ONE_WAY)}
+    changes |= {"c": asked} if asked else {}
     old, new = (Release(shop, draw, {name: one[at] for name, one in changes.items() if one[at]}) for at in (0, 1))
     shop.run(shop.client.create_collection(Namespace("shop", "things"), is_sharded=seed % 8 == 7))
     for _ in range(draw.randrange(5)):
         place = draw.choice(["", "", "", "part.", "lines."])
         key = {place + one: draw.choice([1, -1]) for one in draw.sample("abc", draw.randint(1, 3))}
-        partial = {"partialFilterExpression": {next(iter(key)): {"$exists": True}}}
-        new.things.raw.create_index(key, **[{}, {}, {}, {"sparse": True}, partial][seed % 5])
+        filtered = {"partialFilterExpression": {next(iter(key)): {"$exists": True}}}
+        new.things.raw.create_index(key, **[{}, {}, {}, {"sparse": True}, filtered][seed % 5])
     if seed % 2:
         new.things.raw.create_index("part")
     for id in range(10):
@@ -161,7 +164,7 @@ def check_pair(seed: int) -> None:
             shop.run(shop.client.shard_collection(Namespace("shop", "things"), {"_id": 1}))
             rows = [key for key in shop.memory.keys if key[16:17] == b"/"]
             shop.memory.cuts = sorted({*shop.memory.cuts, *rows[::5]})
-        release = new if changes["c"] in ONE_WAY else draw.choice([old, new])
+        release = new if asked or changes["c"] in ONE_WAY else draw.choice([old, new])
         models, undeclared = release.things.find(sort="id").to_list(), release.undeclared()
         for _ in range(3):
             release.check_query(models)
@@ -172,6 +175,60 @@ def check_pair(seed: int) -> None:
 @pytest.mark.parametrize("seed", [*range(7), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(7, 40))])
 def test_no_field_is_lost_and_queries_agree_with_the_read_models(seed: int) -> None:
     check_pair(seed)
+
+
+TWO = 2
+TEXTS = Version(str, ["1", "2", "3"])
+AS_TEXT = TypeAliasType("AS_TEXT", Annotated[str, pydantic.BeforeValidator(str)])
+ASKED = [  # only a read of the model tells these values
+    (None, NUMBERS._replace(alias={"default_factory": lambda: TWO})),
+    (None, NUMBERS._replace(alias={"default_factory": lambda: TWO, "validation_alias": "other"})),
+    (None, Version(date, DAYS, alias={"default_factory": partial(date, 2026, 5, 2)})),
+    (None, Version(int, [1, 2, 3], "2", {"validate_default": True})),
+    (None, Version(Annotated[int, pydantic.AfterValidator(abs)], [1, 2, 3], -2, {"validate_default": True})),
+    (NUMBERS, TEXTS._replace(alias={"coerce_numbers_to_str": True})),
+    (NUMBERS, TEXTS._replace(kind=AS_TEXT, alias={"alias": None})),
+    (Version(bool, [False, True]), TEXTS._replace(kind=AS_TEXT, values=["False", "True"], alias={"alias": None})),
+    (TEXTS, NUMBERS._replace(alias={"alias": None})),
+]
+
+
+@pytest.mark.parametrize("seed", [*range(9), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(9, 45))])
+def test_queries_agree_with_models_that_have_factories_validators_and_options(seed: int) -> None:
+    check_pair(seed, ASKED[seed % len(ASKED)])
+
+
+TAG = Version(Literal["own"], ["own"], "own")
+OTHER_KINDS = [  # what only the own model has besides its default, and what only the other one has
+    ({"tag": TAG}, {}),
+    ({"tag": TAG}, {"tag": Version(Literal["other"], ["other"], "other")}),
+    ({}, {"d": NUMBERS}),
+    ({}, {"d": NUMBERS._replace(default=1)}),
+    ({"d": NUMBERS._replace(default=1)}, {"d": NUMBERS._replace(default=2)}),
+]
+
+
+@pytest.mark.parametrize("seed", [*range(5), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(5, 40))])
+def test_default_never_changes_a_document_of_another_declared_kind(seed: int) -> None:
+    draw, shop, (own_fields, other_fields) = random.Random(seed), Shop(), OTHER_KINDS[seed % len(OTHER_KINDS)]
+    added = draw.choice([new for old, new in CHANGES + ASKED if old is None and new.kind is not date])
+    own = Release(shop, draw, {"a": NUMBERS, "b": added, **own_fields})
+    other, app = Release(shop, draw, {"a": NUMBERS, **other_fields}), database(shop)
+    own.model.__qualname__, other.model.__qualname__ = "Own", "Other"
+    own.things, other.things = (app.collection("things", one.model) for one in (own, other))
+    for name in draw.sample(["a", "b", "part.b", "lines.b"], draw.randrange(4)):
+        own.things.raw.create_index(name, sparse=draw.random() < 0.3)
+    for id in range(8):
+        (own if id % 2 else other).insert(id)
+    others = own.things.raw.find({"_id": {"$mod": [2, 0]}}).to_list()
+    for _ in range(12):
+        path = draw.choice(["", "part.", "lines."]) + "b"
+        spec = {path: {draw.choice(["$eq", "$lte", "$gte"]): own.value(path)}}
+        assert all(one.id % 2 for one in own.things.find(spec)), spec
+        assert own.things.distinct(path) == own.things.raw.distinct(path)
+        own.things.update_many(spec, {"$inc": {"a": 1}})
+    own.things.delete_many({"b": {"$in": added.values}})
+    assert own.things.raw.find().to_list() == others
 
 
 RENAMES = [  # the new name in Python, the new stored name, and the declaration

@@ -5,10 +5,11 @@ from typing import Any, NamedTuple
 from uuid import UUID
 
 import pytest
+from bson import Decimal128
 from pydantic import BaseModel, Field
 
 import zkv
-from tests.client.models.memory_database import database
+from tests.client.models.memory_database import build_guard_indexes, database
 from tests.documents.store.shop import Shop
 from zkv.core.client.request import READ, SCAN
 from zkv.documents.store.layout.collection import Namespace
@@ -174,15 +175,22 @@ def test_migration_builds_guard_indexes_and_prunes_those_of_other_models() -> No
     assert names() == both - old
 
 
-def test_write_builds_no_guard_index_in_a_large_collection() -> None:
-    def guards() -> int:
-        collection = shop.run(shop.client._state.catalogue.current(THINGS))
-        return len(collection.indexes) - len(collection.ready_indexes)
+@pytest.mark.parametrize("name", ["partial", "wildcard", "wildcard rounding", "collated"])
+def test_only_a_migration_builds_a_guard_index_in_a_large_collection(name: str, caplog: Any) -> None:
+    def state() -> Any:
+        return shop.run(shop.client._state.catalogue.current(THINGS))
 
-    shop = Shop()
-    tickets = database(shop).collection("things", Ticket, indexes=[PARTIAL])
-    tickets.raw.insert_many([{"_id": id, "rank": 2, "state": "done"} for id in range(200)])
-    tickets.insert_one(Ticket(id=-1, rank=1))
-    assert guards() == 0
-    assert examined(tickets.find(CASES["partial"].filter)) == 1
-    assert guards() > 0
+    shop, (index, old, filter) = Shop(), CASES[name]
+    tickets = database(shop).collection("things", Ticket, indexes=[index])
+    tickets.raw.insert_many([{"_id": -id, "rank": 2, "state": "done", "price": Decimal128("7")} for id in range(200)])
+    tickets.insert_one(Ticket(id=1, rank=2, state="done"))
+    add_old(shop, **old)
+    before = state()
+    assert [tickets.count_documents(filter) for _ in range(2)] == [1, 1]
+    assert (state(), len(before.indexes), caplog.text.count("run `zkv migrate`")) == (before, 1, 1)
+
+    for _ in range(2):  # the second one keeps what the first has built
+        build_guard_indexes(database(shop).collection("things", Ticket), prune=True)
+    caplog.clear()
+    tickets.delete_many(filter)
+    assert (examined(database(shop).collection("things", Ticket).find(filter)), caplog.text) == (0, "")

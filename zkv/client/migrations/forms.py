@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from zkv.client.models.methods import Declaration
 from zkv.client.models.old_names import unread_names, without_unused_marks
-from zkv.client.models.shapes import Field, Shape, fields_in
+from zkv.client.models.shapes import Field, Shape
 from zkv.client.models.values import Values
 from zkv.documents.migrations import Rejected
 from zkv.documents.store.layout.bson_codec import Document, encode
@@ -41,7 +41,7 @@ def in_form(models: Sequence[Declaration[Any]], document: Document, kept: set[st
 def require_equal_names(models: Sequence[Declaration[Any]], document: Document) -> None:
     """Raise Rejected if the old name of a field may have its last write, which a migration could discard."""
     for model in models:
-        for name, old in _unread_in_object(Values(model.mapping.times), document, model.mapping.fields):
+        for name, old in _unread_in_object(model.mapping.values(), document, model.mapping.fields):
             readers = [one for one in models if _reads(one, document)]
             if model in readers or not readers:
                 advice = "through `raw`, give both names the right value, or unset both"
@@ -62,7 +62,7 @@ def _unread_in(values: Values, stored: Any, shape: Shape) -> Iterator[tuple[str,
         for at, item in enumerate(stored):
             yield from _unread_in(values, item, shape.item(at))
     elif isinstance(stored, dict) and shape.models:
-        yield from _unread_in_object(values, stored, fields_in(values.model_of(stored, shape)))
+        yield from _unread_in_object(values, stored, values.fields_of(values.model_of(stored, shape)))
     elif isinstance(stored, dict):
         for entry in stored.values():
             yield from _unread_in(values, entry, shape.entries)

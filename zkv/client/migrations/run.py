@@ -14,7 +14,6 @@ from zkv.client.migrations.lost_rules import ReleaseComparison, ended_rules
 from zkv.client.migrations.queues import migrate_queues
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
 from zkv.client.models.methods import Declaration
-from zkv.client.models.renames import of_migration
 from zkv.client.models.text_twins import common_readers
 from zkv.client.tasks.definitions import AppTasks
 from zkv.core.client.memo_deletion import drop_results_of_app
@@ -71,13 +70,17 @@ class _CollectionRun:
         self._name = namespace.collection
         self._declared = declared
         self._report = report
+        for other in {one.mapping.model: one for one in declared.models}.values():
+            for one in declared.models:  # they can come from several objects of the app
+                one.declare_beside(other)
+        self._forms = [one.form for one in declared.models if not one.mapping.as_stored]
         self._kept: dict[bytes, set[str]] = {}  # for each `_id` of the page, the fields that `in_form` has kept
         self._specs = [spec for one in declared.models for spec in one.indexes.specs]
         self._indexes = store.index_migration(namespace, self._specs)
 
     def text_marks(self) -> Steps[None]:
         forms = [one.form for one in self._declared.models]
-        if forms and not self._report.is_check:
+        if self._forms and not self._report.is_check:
             yield from self._store.renew_text_marks(self._namespace, partial(common_readers, forms))
 
     def documents(self, progress: Progress, *, prune: bool = False) -> Steps[None]:
@@ -112,11 +115,9 @@ class _CollectionRun:
         models = list({(one.mapping.model, one.mapping.times): one for one in self._declared.models}.values())
         form, admit = partial(self._in_form, models), partial(require_equal_names, models)
         migrations, writes = self._declared.migrations, not report.is_check
-        for model in models if writes else ():
-            others = [one.mapping for one in models if one.mapping.model is not model.mapping.model]
-            fields = [field for one in others for field in one.fields]
-            model.form.renames.update(of_migration(model.form.own_renames, fields))
-            yield from record_renames(store, self._namespace, model.form)
+        for one in self._forms if writes else ():
+            one.renames.update(one.own_renames)
+            yield from record_renames(store, self._namespace, one)
         yield from migrate_documents(store, self._namespace, migrations, form, add_page, writes=writes, admit=admit)
         # Without a step, they could only find a key that has moved to another document during the scan.
         if any(step.subject == self._name for step in report.steps):
@@ -161,8 +162,7 @@ class _CollectionRun:
         yield from self._undeclared_indexes(found.undeclared, prune=prune)
         if not report.is_check:
             yield from self._indexes.forget_absent(prune=prune)
-            forms = [one.form for one in self._declared.models]
-            yield from self._store.renew_guard_indexes(self._namespace, forms, prune=prune)
+            yield from self._store.renew_guard_indexes(self._namespace, self._forms, prune=prune)
 
     def _undeclared_indexes(self, names: list[str], *, prune: bool) -> Steps[None]:
         """An unknown index can still be in use. A unique one stays, because duplicates could keep it from a rebuild."""

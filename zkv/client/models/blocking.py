@@ -104,18 +104,24 @@ class CollectionOpener(Collection):
 
     @overload
     def __call__(
-        self, name: str, model: None = None, *, indexes: Indexes = (), times: Times = "exact"
+        self, name: str, model: None = None, *, indexes: Indexes = (), times: Times = "exact", as_stored: bool = False
     ) -> Collection: ...
     @overload
     def __call__(
-        self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact"
+        self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact", as_stored: bool = False
     ) -> TypedCollection[M]: ...
     def __call__(
-        self, name: str, model: type[M] | None = None, *, indexes: Indexes = (), times: Times = "exact"
+        self,
+        name: str,
+        model: type[M] | None = None,
+        *,
+        indexes: Indexes = (),
+        times: Times = "exact",
+        as_stored: bool = False,
     ) -> Collection | TypedCollection[M]:
         """Return the collection with this name. It is typed if it has a model."""
         namespace = Namespace(self._namespace.database, name)
         if model is None:
-            require_no_options(indexes, times)
+            require_no_options(indexes, times, as_stored)
             return Collection(self._scope, namespace)
-        return TypedCollection(self._scope, Declaration(self._scope, namespace, model, indexes, times))
+        return TypedCollection(self._scope, Declaration(self._scope, namespace, model, indexes, times, as_stored))

@@ -27,7 +27,7 @@ class Conversion:
 
     def __init__(self, mapping: ModelMapping[Any], kept: set[str]) -> None:
         self._mapping, self._kept = mapping, kept
-        self._values = Values(mapping.times)
+        self._values = mapping.values()
         self._build = build
 
     def document(self, stored: Document, model: Any, failing: Sequence[Field]) -> Document:
@@ -83,7 +83,7 @@ class Conversion:
         if shape.models and not shape.allows(object):
             kind = self._values.model_of(read, shape)
             if not shape.entries.options or all(one.stored in read for one in fields_in(kind)):  # else it is a dict
-                new = self._fields(stored, read, kind, fields_in(kind))
+                new = self._fields(stored, read, kind, self._mapping.fields_of(kind))
                 return {name: new[name] for name in read} if new.keys() == read.keys() else new
         if stored.keys() != read.keys() and len(respelled := with_read_keys(shape, stored)) == len(stored):
             stored = respelled
@@ -113,7 +113,7 @@ class Conversion:
             return None
         if {dict, list}.isdisjoint(map(type, stored)):
             return read
-        items, is_sure = aligned(Values(self._mapping.read_times), stored, read, shape)
+        items, is_sure = aligned(self._mapping.values(of_read=True), stored, read, shape)
         by_item = dict(zip(map(id, items), read, strict=True))
         return [by_item[id(one)] for one in stored] if is_sure else None
 

@@ -1,16 +1,20 @@
 """Derives from a model in which other forms a document can hold the value at a path, and still be read."""
 
-from collections.abc import Iterator, Sequence
-from datetime import date, datetime, time, timedelta
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
 from decimal import Decimal
+from enum import Enum
 from types import NoneType
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 from uuid import UUID
 
 from bson import Binary, Decimal128, Int64, ObjectId
 
+from zkv.client.models.building import build
 from zkv.client.models.dict_keys import changed_keys
 from zkv.client.models.form_checks import stored_types
+from zkv.client.models.kinds import conditions, has_one_of, reads_any_value
+from zkv.client.models.libraries import SAMPLES, schema_of
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import (
     Field,
@@ -23,7 +27,7 @@ from zkv.client.models.shapes import (
     is_model,
     is_pydantic,
 )
-from zkv.client.models.text_forms import changed_texts, is_address
+from zkv.client.models.text_forms import changed_texts
 from zkv.client.models.values import Values
 from zkv.documents.store.catalogue.forms import NO_UUID_TESTS, TYPE_NAMES, Cause, Deviation
 from zkv.documents.store.layout.bson_codec import Document, encode
@@ -42,13 +46,6 @@ _RANKS: Final[dict[type, int]] = {
 }
 _ARRAY_DEPTH_MAX: Final = 8  # an alias can contain itself
 _NAMES: Final = {"$map": {"input": {"$objectToArray": "$$this"}, "in": "$$this.k"}}
-_FROM_TEXT: Final = (UUID, date, datetime, timedelta, Decimal, bytes)  # both libraries parse these
-_BY_PYDANTIC: Final[dict[type, tuple[int, ...]]] = {  # what it also accepts, by the stored class
-    str: (BINARY,),
-    int: (STRING, BINARY, BOOLEAN),
-    bool: (NUMBER, STRING, BINARY),
-    datetime: (NUMBER, BINARY),
-}
 _BSON_TYPES: Final[dict[type, str]] = {
     **{kind: TYPE_NAMES[rank] for kind, rank in _RANKS.items()},
     int: "int",
@@ -97,7 +94,7 @@ def selector(mapping: ModelMapping[Any], path: str, place: int) -> bytes:
     if not tests:
         return b""
     deviates = tests[0] if len(tests) == 1 else {"$or": tests}
-    return encode({"$and": [deviates, *_required(mapping.model, mapping.fields, "")]})
+    return encode({"$and": [deviates, *conditions(mapping.model, mapping.fields, "")]})
 
 
 class TextField(NamedTuple):
@@ -130,7 +127,8 @@ def _follow(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, list[_Ste
         has_arrays = has_arrays or bool(shape.items.options)
         has_nulls = has_nulls or has_arrays or shape.allows_none or len(shape.models) != 1
         kinds = [*shape.models, *shape.items.models]
-        found = [_Step(kind, one, rest[at + 1 :]) for kind in kinds for one in fields_in(kind) if one.stored == name]
+        fields = [(kind, one) for kind in kinds for one in mapping.fields_of(kind) if one.stored == name]
+        found = [_Step(kind, one, rest[at + 1 :]) for kind, one in fields]
         steps += found
         inner = [one.field.shape for one in found] or [shape.entries, shape.items]
         shape = Shape(*(annotation for one in inner for annotation in one.annotations))
@@ -200,12 +198,14 @@ def _of_missing_field(base: Deviation, steps: Sequence[_Step], values: Values) -
 
 
 def _default_values(step: _Step, steps: Sequence[_Step], values: Values) -> list[Any] | None:
-    """List the index values of a constant default, apart from null. Returns None if only the model can tell them."""
+    """List the index values of a default, apart from null. Returns None if only a read can tell them."""
     field = step.field
-    if field.has_derived_default or (field.is_constant and any(has_hooks(one.kind) for one in steps)):
-        return None
-    if not field.is_constant or field.default is None:
+    if field.is_required:
         return []
+    if field.default is None or field.has_factory or field.has_derived_default:
+        return None
+    if any(has_hooks(one.kind) for one in steps):
+        return None
     try:
         default = values.store(field.default(), field.shape, field.name)
     except ValueError:
@@ -218,15 +218,9 @@ def _of_types(base: Deviation, steps: Sequence[_Step], shape: Shape, values: Val
         yield base._replace(cause=Cause.NO_UUID)
         return
     own = stored_types(shape, values) or set()
-    is_lax = any(is_pydantic(step.kind) for step in steps)
-    ranks = {STRING for kind, _ in shape.options if kind in _FROM_TEXT}
-    ranks.update(rank for kind in own if is_lax for rank in _BY_PYDANTIC.get(kind, ()))
-    if is_lax and any(kind is time or is_address(kind) for kind, _ in shape.options):
-        ranks.add(NUMBER)
+    ranks = set(_accepted_ranks(steps, shape)) if own else set()
     if base.path == "_id":  # see `Form.other_ids`
         ranks.discard(BINARY)
-    if own and steps[-1].field.converts:
-        ranks.update(_RANKS.values())
     own_ranks = sorted({_RANKS[kind] for kind in own if kind in _RANKS})
     runs: dict[int, list[int]] = {}  # the types between two of the field's own form one range of an index
     for rank in sorted(ranks.difference(own_ranks)):
@@ -235,6 +229,26 @@ def _of_types(base: Deviation, steps: Sequence[_Step], shape: Shape, values: Val
         yield base._replace(cause=Cause.TYPE, values=tuple(run))
     if shape.only in (float, Decimal):
         yield base._replace(cause=Cause.ROUNDING, values=(shape.only,))
+
+
+def _accepted_ranks(steps: Sequence[_Step], shape: Shape) -> Iterator[int]:
+    """Yield the BSON types that a read does not refuse as such."""
+    for step in steps:
+        if is_pydantic(step.kind):
+            yield from schema_of(step.kind).field(step.field.name).accepted_ranks
+    for kind, _ in () if is_pydantic(steps[-1].kind) else shape.options:
+        if reads_any_value(kind):
+            yield from SAMPLES
+        elif kind is not Literal and not (kind in shape.models or is_array(kind) or issubclass(kind, Enum | Mapping)):
+            yield from (rank for rank, samples in SAMPLES.items() if any(_may_build(kind, one) for one in samples))
+
+
+def _may_build(kind: type, sample: Any) -> bool:
+    try:
+        build(kind, sample)
+    except (ValueError, TypeError) as error:
+        return not str(error).startswith("Expected `")  # so msgspec refuses a type
+    return True
 
 
 def _tests(mapping: ModelMapping[Any], deviation: Deviation) -> Iterator[Document]:
@@ -345,24 +359,8 @@ def _missing(step: _Step, parents: Sequence[str], prefix: str, *, has_other_name
     if prefix:
         tests.append({prefix[:-1]: {"$type": "object"}})
     if has_other_name:
-        tests.append(_has_one_of(step.field.other_names, prefix))
+        tests.append(has_one_of(step.field.other_names, prefix))
     if step.kind is None:  # a validator can supply its required fields too
         return {"$and": tests}
     others = [one for one in fields_in(step.kind) if one.name != "id"]  # at the top, that has another stored name
-    return {"$and": [*tests, *_required(step.kind, others, prefix)]}
-
-
-def _required(kind: Any, fields: Sequence[Field], prefix: str) -> Iterator[Document]:
-    """Yield conditions that each valid object of the model meets. They leave out the objects of most other models."""
-    for field in fields:
-        if field.stored == "_id" or any("." in name or name.startswith("$") for name in field.names):
-            continue
-        if field.is_required and not converts_objects(kind):
-            yield _has_one_of(field.names, prefix)
-        tags = list(field.shape.choices)
-        if len(tags) == len(field.shape.options) == 1 and type(tags[0]) is str and not field.converts:
-            yield {prefix + field.stored: {"$in": [*tags, None]}}
-
-
-def _has_one_of(names: Sequence[str], prefix: str) -> Document:
-    return {"$or": [{prefix + name: {"$exists": True}} for name in names]}
+    return {"$and": [*tests, *conditions(step.kind, others, prefix)]}

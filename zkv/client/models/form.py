@@ -1,10 +1,11 @@
 """Shows stored documents to the filters, sorts and updates of a typed collection as its model reads them.
 
 Nearly all documents are in the model's form, and pass unchanged. Any other is read into a model, whose values then
-stand for the stored ones. A document that is no valid model, such as one of another model, matches as it is stored.
+stand for the stored ones. A document that is no valid model, or is of another kind, matches as it is stored.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import logging
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import date, datetime
 from functools import cached_property, lru_cache, partial
@@ -15,40 +16,54 @@ from bson import Binary, Decimal128, Int64, ObjectId
 from zkv.client.models.conversion import Conversion
 from zkv.client.models.deviations import TextField, deviations, selector, text_field
 from zkv.client.models.form_checks import FieldChecks
+from zkv.client.models.kinds import fits_rival_best, is_same_kind
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.renames import Renames, new_names, of_writes, renames_in
-from zkv.client.models.shapes import Field, Refused, Shape, converts_objects
+from zkv.client.models.shapes import Field, Refused, Shape, converts_objects, has_hooks
 from zkv.client.models.spellings import IN_ANY_DOCUMENT, may_begin, parse_text, with_parsed
-from zkv.client.models.stored_tests import LOGICAL, OF_STORED, both_versions, has_any, split, stored_paths, with_stored
+from zkv.client.models.stored_tests import (
+    LOGICAL,
+    OF_STORED,
+    both_versions,
+    has_any,
+    split,
+    stored_paths,
+    tested_for_none,
+    with_stored,
+)
 from zkv.client.models.undeclared import MOVED, RESIZED, SAVED, Merge
-from zkv.client.models.values import Values
+from zkv.client.models.values import ShownValues, Values
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import CURRENT
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths, filter_paths
-from zkv.documents.store.catalogue.forms import Cause, Deviation
+from zkv.documents.store.catalogue.forms import Cause, Deviation, WantedGuard
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
-from zkv.documents.store.layout.collection import Collection, Index, Rename, TextReader
+from zkv.documents.store.layout.collection import Collection, Rename, TextReader
 from zkv.documents.updates.update import Targets, Update
+from zkv.documents.values.index_entries import index_values
 from zkv.documents.values.order import NUMBER
 from zkv.errors import CodecError
 
 M = TypeVar("M")
+_log: Final = logging.getLogger("zkv.models")
 _CACHED: Final = 256  # sets of paths; the keys of a dict can make any number of them
 _NOT_PATHS: Final = LOGICAL | {"$expr", "$text", "$comment"}
 
 
 class ModelForm(Generic[M]):
-    """The `Form` of a model."""
+    """The `Form` of a model. `others` lists the forms of the other models that the app declares for its collection."""
 
-    def __init__(self, mapping: ModelMapping[M]) -> None:
+    def __init__(self, mapping: ModelMapping[M], others: "Callable[[], Sequence[ModelForm[Any]]]" = tuple) -> None:
         self.mapping = mapping
+        self._others = others
+        self._is_steady: dict[str, bool] = {}  # by the name of a field with a default factory
         self.shape = Shape(mapping.model)
         self.deviations: Callable[[str], Sequence[Deviation]] = lru_cache(_CACHED)(partial(deviations, mapping))
         self.lens: Callable[[Paths, bool], ModelLens] = lru_cache(_CACHED)(partial(ModelLens, self))
         self.text_field: Callable[[str], TextField | None] = lru_cache(_CACHED)(partial(text_field, mapping))
-        self.postponed: dict[tuple[bytes, str], Index] = {}
+        self.postponed: dict[tuple[bytes, str], WantedGuard] = {}
         self.unbuildable: set[tuple[bytes, str]] = set()
         self.guarded: Collection | None = None  # a write has listed the usual guard indexes of this state
         self._selector = lru_cache(_CACHED)(partial(selector, mapping))
@@ -56,6 +71,64 @@ class ModelForm(Generic[M]):
     def selector(self, deviation: Deviation) -> bytes:
         """Return the encoded filter for the stored documents with this deviation."""
         return self._selector(deviation.path, self.deviations(deviation.path).index(deviation))
+
+    def report_lack(self) -> None:
+        """Log that a query has run without a guard index."""
+        advice = "run `zkv migrate` to build it"
+        _log.warning("a query of %s is slower, because it lacks a hidden index; %s", self.mapping.collection, advice)
+
+    @property
+    def fields(self) -> Sequence[Field]:
+        """The top-level fields."""
+        return self.mapping.fields
+
+    def differing(self, document: Document) -> Sequence[Field]:
+        """List the fields that the document lacks, or has in another form."""
+        return self.lens(None, False).failing(document)
+
+    def reads(self, document: Document) -> bool:
+        """Whether the document is a valid model."""
+        CURRENT.get().has_asked_model = True
+        try:
+            self.mapping.read(document)
+        except CodecError:
+            return False
+        return True
+
+    def is_of_other_kind(self, document: Document) -> bool:
+        """Whether the document belongs to another kind of model that the app declares."""
+        own, rivals = self._kinds
+        return bool(rivals) and fits_rival_best(document, own, rivals)
+
+    @cached_property
+    def _kinds(self) -> "tuple[list[ModelForm[Any]], list[ModelForm[Any]]]":
+        """The declared models of this kind, and those of other kinds."""
+        others = self._others()
+        rivals = [one for one in others if not is_same_kind(self.fields, one.fields)]
+        return [self, *(one for one in others if one not in rivals)], rivals
+
+    def is_steady(self, field: Field, document: Document) -> bool:
+        """Whether two calls of a field's default factory agree. A read lies between them, so that a clock advances.
+
+        A factory can count its calls. So it is called only when a query meets a document that lacks the field.
+        """
+        assert field.default is not None
+        if field.name not in self._is_steady:
+            with self.mapping.refusing("a default factory has failed"):
+                first = field.default()
+                self.reads(document)
+                self._is_steady[field.name] = bool(first == field.default())
+        return self._is_steady[field.name]
+
+    def index_values_of_missing(self, path: str) -> Sequence[Any] | None:
+        """Return what this query sees in place of a missing field, or None if that depends on the document."""
+        field = next((one for one in self.fields if one.stored == path and one.has_factory), None)
+        if field is None or field.has_derived_default or has_hooks(self.mapping.model):
+            return None
+        default = self.defaults([field], {})
+        if not default:
+            return None if self._is_steady.get(field.name, True) else []
+        return index_values(default, path)
 
     def migrated(self, document: Document, kept: set[str] | None = None) -> Document:
         """Return a document in the model's form, with its `_id` and its undeclared fields. See `Conversion` for `kept`.
@@ -75,7 +148,7 @@ class ModelForm(Generic[M]):
             lens = self.lens(frozenset(spec), True)
         else:  # only an expression can tell None from a missing field
             lens = self.lens(filter_paths(spec), not has_any(spec, frozenset(("$expr",))))
-        test = _FormFilter(usual, lens, lambda: compile(split(spec)) if has_any(spec, OF_STORED) else None)
+        test = _FormFilter(usual, lens, spec, lambda: compile(split(spec)) if has_any(spec, OF_STORED) else None)
         return Filter(test.matches, test.position, usual.places, usual.tests_types, test.for_page)
 
     def update(self, compiled: Update, spec: Mapping[str, Any], array_filters: Any) -> Update:
@@ -89,7 +162,7 @@ class ModelForm(Generic[M]):
 
     def other_ids(self, id: Any) -> Sequence[str]:
         """Return the usual texts that the model reads as this `_id`."""
-        if not self.reads_text_ids:
+        if not self.reads_text_ids or self._kinds[1]:  # only a search tests the kind of a document
             return ()
         if type(id) is Binary:
             text = id.hex()
@@ -112,10 +185,10 @@ class ModelForm(Generic[M]):
         at the paths of the `readers` that a migration has recorded.
         """
         lens = self.lens(frozenset(paths), True)
-        if lens.passes((document,)):
+        if lens.passes((document,)) or self.is_of_other_kind(document):
             return document
         with suppress(DocumentError):  # a value that cannot be stored equals no stored one
-            document = lens.shown(document)
+            document = lens.as_read(document)
         for path in sorted({one.path for one in readers}.intersection(paths)):
             if (field := self.text_field(path)) and field.shape.only in IN_ANY_DOCUMENT:
                 document = with_parsed(
@@ -123,33 +196,40 @@ class ModelForm(Generic[M]):
                 )
         return document
 
-    def stored_fields(self, model: Any, fields: Sequence[Field]) -> Document:
-        """Return these fields of a model as BSON. Raises Refused."""
-        values = Values(self.mapping.read_times)
-        return decode(encode(values.store_fields(model, fields, type(model).__name__)))
+    def stored_fields(self, model: Any, fields: Sequence[Field], document: Document) -> Document:
+        """Return these fields of a document's model as BSON, apart from defaults that BSON lacks. Raises Refused."""
+        name, times = type(model).__name__, self.mapping.read_times
+        try:
+            stored = Values(times).store_fields(model, fields, name)
+        except Refused:
+            stored = ShownValues(times).store_fields(model, fields, name)
+            if any(one.stored not in stored and not document.keys().isdisjoint(one.names) for one in fields):
+                raise
+        return decode(encode(stored))
 
-    def defaults(self, fields: Sequence[Field]) -> Document:
-        """Return the constant defaults of these fields as BSON, apart from None and those that need a serializer."""
+    def defaults(self, fields: Sequence[Field], document: Document) -> Document:
+        """Return the steady defaults of these fields as BSON, apart from None and those that need a serializer."""
         values, found = Values(self.mapping.times), {}
         for field in fields:
-            if field.is_constant and field.default is not None and (default := field.default()) is not None:
-                with suppress(Refused):
+            with suppress(Refused, CodecError):
+                if field.default is None or (field.has_factory and not self.is_steady(field, document)):
+                    continue
+                if (default := self.mapping.attempt("a default factory has failed", field.default)) is not None:
                     found[field.stored] = values.store(default, field.shape, field.name)
         return decode(encode(found)) if found else found
 
     def merged(self, stored: Document, shown: Document, new: Document, written: Any) -> Document:
         """Return the document to store after a write has made `new` of `shown`. Raises Refused."""
         mapping = self.mapping
-        merge = Merge(
-            Values(mapping.read_times), Renames(() if self.renames <= self.own_renames else tuple(self.renames))
-        )
+        renames = Renames(() if self.renames <= self.own_renames else tuple(self.renames))
+        merge = Merge(mapping.values(of_read=True), renames, mapping.names_of_others, is_update=written is not SAVED)
         merged = merge.fields((stored, shown, new), mapping.model, mapping.fields, written, mapping.load)
         return {"_id": None} | merged | {"_id": stored["_id"]}
 
     @cached_property
     def own_renames(self) -> set[Rename]:
         """The records of the fields that this model has renamed."""
-        return renames_in(self.mapping.model, self.mapping.fields)
+        return renames_in(self.mapping.model, self.mapping.fields, self.mapping.fields_of)
 
     @cached_property
     def renames(self) -> set[Rename]:
@@ -160,6 +240,11 @@ class ModelForm(Generic[M]):
     def names(self) -> frozenset[str]:
         """The top-level names of a document in the model's form."""
         return frozenset(["_id", *(one.stored for one in self.mapping.fields)])
+
+    @cached_property
+    def reads_undeclared(self) -> bool:
+        """Whether a validator gets the fields that the model does not declare."""
+        return converts_objects(self.mapping.model)
 
     @cached_property
     def _nested_names(self) -> frozenset[str]:
@@ -188,16 +273,30 @@ class ModelLens(FieldChecks):
     def __init__(self, form: ModelForm[Any], paths: Paths, null_may_lack: bool) -> None:
         mapping, self._form = form.mapping, form
         parts = [[name] for name in form.names] if paths is None else [path.split(".") for path in paths]
-        super().__init__(Values(mapping.times), mapping.model, mapping.fields, parts, null_may_lack=null_may_lack)
+        super().__init__(mapping.values(), mapping.model, mapping.fields, parts, null_may_lack=null_may_lack)
         self.other_names = {name for field, _ in self.checks for name in field.other_names}
 
-    def shown(self, document: Any) -> Any:
-        """Return the document with the values that the model reads at the paths."""
+    def shown(self, document: Any, none_tested: Container[str] = ()) -> Any:
+        """Return `as_read` of a document, unless it is of another kind."""
+        return document if self._form.is_of_other_kind(document) else self.as_read(document, none_tested)
+
+    def as_read(self, document: Any, none_tested: Container[str] = ()) -> Any:
+        """Return the document with the values that the model reads at the paths.
+
+        A field stays missing if its factory gives another value at each call. A factory such as `date.today` looks
+        steady, so a test for None finds the missing field too, unless the default is an empty list or dict.
+        """
         if failing := self.failing(document):
             CURRENT.get().has_asked_model = True
         fields = [one for one in failing if not self._is_generated(one, document)]
         read = self._read(document, fields) if fields else None
-        return document | read if read else document
+        if not read:
+            return document
+        for one in fields if none_tested else ():
+            is_open = one.stored in none_tested and read.get(one.stored) not in ([], {})
+            if is_open and self._is_from_factory(one, document):
+                read.pop(one.stored, None)
+        return document | read
 
     def shown_to_write(self, document: Document) -> Document:
         """Return what an update works on. It has no undeclared fields, and can repair an invalid document."""
@@ -208,18 +307,24 @@ class ModelLens(FieldChecks):
         except DocumentError:  # the check of the write refuses it, unless it replaces that value
             read = None
         if read is None:
-            read = self._form.defaults([one for one in fields if one.stored not in declared])
+            read = self._form.defaults([one for one in fields if one.stored not in declared], document)
         return declared | read
 
     def both_versions(self, document: Mapping[str, Any], shown: Document) -> Document:
         """Return what a filter from `split` tests."""
-        return both_versions(Values(self._form.mapping.read_times), document, shown, self._form.shape)
+        return both_versions(self._form.mapping.values(of_read=True), document, shown, self._form.shape)
 
     def _is_generated(self, field: Field, document: Document) -> bool:
-        """Whether no name and no validator supplies the field, and it can have another default at each read."""
-        if field.default is None or field.is_constant or not document.keys().isdisjoint(field.names):
+        """Whether a factory supplies the field, and gives another value at each read."""
+        try:
+            return self._is_from_factory(field, document) and not self._form.is_steady(field, document)
+        except CodecError:  # the read fails too
+            return True
+
+    def _is_from_factory(self, field: Field, document: Document) -> bool:
+        if not field.has_factory or not document.keys().isdisjoint(field.names):
             return False
-        if converts_objects(self._form.mapping.model):
+        if self._form.reads_undeclared:
             with suppress(CodecError):
                 return field.name not in getattr(self._form.mapping.read(document), "model_fields_set", ())
         return True
@@ -230,7 +335,7 @@ class ModelLens(FieldChecks):
         except CodecError:
             return None
         try:
-            return self._form.stored_fields(model, fields)
+            return self._form.stored_fields(model, fields, document)
         except Refused as error:
             what = f"a document has a value that {type(model).__name__} reads, but cannot compare or store: {error}"
             raise DocumentError(
@@ -241,8 +346,14 @@ class ModelLens(FieldChecks):
 class _FormFilter:
     """Tests a document by the `usual` filter if it is in the model's form."""
 
-    def __init__(self, usual: Filter, lens: ModelLens, compile_split: Callable[[], Filter | None]) -> None:
-        self._usual, self._lens, self._compile_split = usual, lens, compile_split
+    def __init__(
+        self, usual: Filter, lens: ModelLens, spec: Mapping[str, Any], compile_split: Callable[[], Filter | None]
+    ) -> None:
+        self._usual, self._lens, self._spec, self._compile_split = usual, lens, spec, compile_split
+
+    @cached_property
+    def _tested_for_none(self) -> set[str]:
+        return set(tested_for_none(self._spec))
 
     @cached_property
     def _split(self) -> Filter | None:
@@ -251,7 +362,7 @@ class _FormFilter:
     def matches(self, document: Mapping[str, Any]) -> bool:
         if self._lens.passes((document,)):
             return self._usual.matches(document)
-        shown = self._lens.shown(document)
+        shown = self._lens.shown(document, self._tested_for_none)
         if self._split:
             return self._split.matches(self._lens.both_versions(document, shown))
         return self._usual.matches(shown)
@@ -259,7 +370,7 @@ class _FormFilter:
     def position(self, document: Mapping[str, Any]) -> int | None:
         if self._lens.passes((document,)):
             return self._usual.position(document)
-        shown = self._lens.shown(document)
+        shown = self._lens.shown(document, self._tested_for_none)
         if self._split:
             return self._split.position(self._lens.both_versions(document, shown))
         return self._usual.position(shown)
@@ -283,13 +394,13 @@ class _FormUpdate(NamedTuple):
     ) -> Document:
         if is_insert:  # `$inc` by 1 inserts a count of 1, whatever its default is
             return self.usual.apply(document, environment, is_insert=True)
-        if self._is_usual(document):
+        if self._is_usual(document) or self.form.is_of_other_kind(document):
             return self.usual.apply(document, environment, position=position)
         try:
             needs_all = self.is_replacement and self._has_new_name(document)  # to see which fields a save changes
             shown = (self.form.lens(None, False) if needs_all else self.lens).shown_to_write(document)
             for path in stored_paths(self.spec, self.array_filters):
-                shown = with_stored(Values(self.form.mapping.read_times), document, shown, self.form.shape, path)
+                shown = with_stored(self.form.mapping.values(of_read=True), document, shown, self.form.shape, path)
             operators = self._operators(shown)
             for _, path in operators:
                 _keep_missing(document, shown, path)
@@ -305,7 +416,7 @@ class _FormUpdate(NamedTuple):
         return self.usual.targets(document, position) if self._is_usual(document) else None
 
     def _is_usual(self, document: Document) -> bool:
-        if self.is_replacement and not self.form.names.issuperset(document):
+        if (self.is_replacement or self.form.reads_undeclared) and not self.form.names.issuperset(document):
             return False
         if not self.lens.other_names.isdisjoint(document):
             return False

@@ -10,6 +10,7 @@ from zkv.client.models.index_repairs import Repair
 from zkv.client.models.indexes import DeclaredIndexes
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import Code, DocumentError, WriteConflict
+from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.known_declarations import Declared, Status
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.declarations import Declarations
@@ -28,12 +29,15 @@ class IndexUpkeep:
     """The work on indexes for one call of a typed collection.
 
     Invariant: a document is written only to a state of the collection in which no declared index blocks. The one
-    exception is a `Repair`.
+    exception is a `Repair`. The `form` is None for a collection with the option `as_stored`.
     """
 
     _repair: Repair | None = None
 
-    def __init__(self, scope: Scope[Any], store: DocumentStore, namespace: Namespace, indexes: DeclaredIndexes) -> None:
+    def __init__(
+        self, scope: Scope[Any], store: DocumentStore, namespace: Namespace, indexes: DeclaredIndexes, form: Form | None
+    ) -> None:
+        self._form = form
         self._store, self._client_store = store, scope.client_store()
         self._is_in_transaction = scope.buffer is not None
         self._namespace, self._indexes = namespace, indexes
@@ -84,15 +88,19 @@ class IndexUpkeep:
 
     @cached_property
     def _declarations(self) -> Declarations:
-        return self._client_store.declared_indexes(self._namespace, self._indexes.specs)
+        return self._client_store.declared_indexes(
+            self._namespace, self._indexes.specs, self._form, is_strict=self._form is None
+        )
 
     def _prepare_read(self) -> Steps[None]:
         """Try each new index once for a client, so that a build that fails does not slow down all reads.
 
         An absent collection is created only for a search, which fails without its index, and for a transaction, whose
-        later write would otherwise conflict with this read.
+        later write would otherwise conflict with this read. Outside a transaction, a read builds no TTL index.
         """
-        declarations = self._declarations
+        declarations, with_ttl = self._declarations, self._is_in_transaction
+        if self._form is None and not self._is_in_transaction:
+            return
         creates = self._is_in_transaction or self._indexes.has_search
         if not creates and self._indexes.was_absent and self._client_store.cached(self._namespace) is None:
             return  # the read itself looks for the collection
@@ -100,13 +108,14 @@ class IndexUpkeep:
         self._indexes.was_absent = collection is None
         if collection is None:
             if creates:
-                yield from self._build()
+                yield from self._build(with_ttl=with_ttl)
             return
         tried = declarations.known(collection).tried_for_reads
-        missing = {one.fingerprint for one in declarations.compare(collection) if one.status is Status.MISSING}
+        absent = [one for one in declarations.compare(collection) if one.status is Status.MISSING]
+        missing = {one.fingerprint for one in absent if with_ttl or not one.expires}
         if missing - tried:
             try:
-                yield from self._build()
+                yield from self._build(with_ttl=with_ttl)
             except _CANNOT_BUILD:
                 tried |= missing
                 raise
@@ -134,9 +143,9 @@ class IndexUpkeep:
     def _has_work(self, collection: Collection) -> bool:
         return any(one.blocks or one.status is Status.UNRECORDED for one in self._declarations.compare(collection))
 
-    def _build(self, *, is_explicit: bool = False) -> Steps[Collection]:
+    def _build(self, *, is_explicit: bool = False, with_ttl: bool = True) -> Steps[Collection]:
         try:
-            collection = yield from self._outside(self._declarations.build(is_explicit=is_explicit))
+            collection = yield from self._outside(self._declarations.build(is_explicit=is_explicit, with_ttl=with_ttl))
         finally:
             if self._is_in_transaction:
                 self._store.forget(self._namespace)

@@ -63,7 +63,7 @@ class DeclaredIndexes:
             if isinstance(options.get(name), Mapping):
                 options[name] = translation.order(options[name])
         key = translation.order(index.keys)
-        if options.get("unique") and (len(key) == 1 or options.get("sparse")):
+        if options.get("unique") and not self._mapping.as_stored and (len(key) == 1 or options.get("sparse")):
             paths = [translation.path(path)[0] for path in sort_fields(index.keys) if _is_optional(translation, path)]
             _leave_out_none(options, [path for path in paths if path != "_id" and key[path] in (1, -1)])
         return decode(encode(index_spec(key, options)))

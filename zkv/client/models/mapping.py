@@ -1,14 +1,15 @@
 """Converts between models and documents, and refuses each write that a read would not return as it was given."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import cached_property
+from functools import cache, cached_property
 from typing import Any, Final, Generic, TypeVar, get_args
 from uuid import UUID, uuid4
 
 from bson import Binary, ObjectId
 
 from zkv.client.models.building import build, by_either_library
+from zkv.client.models.kinds import stored_by_others
 from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_root_model
 from zkv.client.models.undeclared import declared_fields
 from zkv.client.models.values import StoredSet, Times, Values
@@ -32,9 +33,16 @@ _MISSING: Final = object()
 
 
 class ModelMapping(Generic[M]):
-    """The documents of one model. `collection` is the full name of their collection, for errors."""
+    """The documents of one model.
 
-    def __init__(self, model: type[M], times: Times, collection: str) -> None:
+    - `collection` is the full name of their collection, for errors.
+    - `others` has the other models that the app declares for it.
+    - `as_stored` is that option of the collection.
+    """
+
+    def __init__(
+        self, model: type[M], times: Times, collection: str, others: Sequence[Any] = (), *, as_stored: bool = False
+    ) -> None:
         if not is_model(model) or is_root_model(model):
             raise InvalidRequest(
                 f"a model must be a pydantic model with fields, a dataclass or a Struct, not {model!r}"
@@ -46,7 +54,37 @@ class ModelMapping(Generic[M]):
         self.read_times: Times = "utc" if times == "exact" else times  # a time that was read from text has any zone
         self.shape = Shape(model)
         self.paths: dict[str, tuple[str, Shape]] = {}  # the cache of `Translation.path`
-        self._collection = collection
+        self.as_stored = as_stored
+        self.fields_of: Callable[[Any], list[Field]] = cache(self._fields_of) if others or as_stored else fields_in
+        self.collection = collection
+        self._others = others
+
+    @cached_property
+    def others(self) -> list[Any]:
+        """The other declared models. One that zkv cannot use has stored nothing."""
+        found = []
+        for other in self._others:
+            with suppress(Refused, NameError):
+                stored_by_others(self.model, [other])
+                found.append(other)
+        return found
+
+    @cached_property
+    def names_of_others(self) -> dict[Any, set[str]]:
+        """For this model and its nested ones, the names that other declared models store in the same objects."""
+        return stored_by_others(self.model, self.others)
+
+    def _fields_of(self, kind: Any) -> list[Field]:
+        """A name that another declared model stores is no old name."""
+        fields = fields_in(kind)
+        if self.as_stored:
+            return [one._replace(other_names=()) for one in fields]
+        taken = self.names_of_others.get(kind, ())
+        return [one._replace(other_names=tuple(old for old in one.other_names if old not in taken)) for one in fields]
+
+    def values(self, *, of_read: bool = False) -> Values:
+        """Return a converter for one operation. `of_read`: it gets the values that a read has returned."""
+        return Values(self.read_times if of_read else self.times, self.fields_of)
 
     @cached_property
     def id(self) -> Field | None:
@@ -58,12 +96,12 @@ class ModelMapping(Generic[M]):
     @cached_property
     def fields(self) -> list[Field]:
         """The fields of the model with their names in a document, where the id is `_id`."""
-        fields, id = fields_in(self.model), self.id and self.id.name
+        fields, id = self.fields_of(self.model), self.id and self.id.name
         return [one._replace(stored="_id", other_names=()) if one.name == id else one for one in fields]
 
     def declared(self, document: Document) -> Document:
         """Return a document without what the model does not declare, and with each field under its own name."""
-        return {"_id": document["_id"]} | declared_fields(Values(self.times), document, self.shape, self.fields)
+        return {"_id": document["_id"]} | declared_fields(self.values(), document, self.shape, self.fields)
 
     @property
     def has_own_ids(self) -> bool:
@@ -115,7 +153,7 @@ class ModelMapping(Generic[M]):
         advice = error.advice if isinstance(error, Refused) else advice
         is_large = isinstance(error, LIMITS_OF_PYTHON) and not isinstance(error, UnicodeError)
         cause = "it is too large, or contains itself" if is_large else error
-        refusal = CodecError(f"{self._collection}: {what}: {cause}", table=self._collection, advice=advice)
+        refusal = CodecError(f"{self.collection}: {what}: {cause}", table=self.collection, advice=advice)
         return refusal.with_effect(effect)
 
     def document(self, model: M) -> Document:
@@ -145,7 +183,7 @@ class ModelMapping(Generic[M]):
     def read_part(self, stored: Any, shape: Shape, effect: Effect = "none") -> Any:
         """Return the value of a single field. Raises CodecError with this `effect`."""
         with self.refusing("a stored value does not fit its field", "read it through the collection's `raw`", effect):
-            loaded = Values(self.times).load(stored, shape)
+            loaded = self.values().load(stored, shape)
             if loaded is None or (isinstance(loaded, dict) and issubclass(shape.only, dict)):
                 return loaded
             return loaded if isinstance(loaded, shape.only) else by_either_library(shape.only, loaded)
@@ -181,7 +219,7 @@ class ModelMapping(Generic[M]):
         except (ZkvError, NotBrief):  # from the meter of the operation
             raise
         except Exception as error:
-            what = f"the write would leave an invalid {self.model.__name__} in {self._collection}: {error}"
+            what = f"the write would leave an invalid {self.model.__name__} in {self.collection}: {error}"
             raise DocumentError(what, Code.DocumentValidationFailure) from error
 
     def _require_kept(self, before: Document | None, after: Document) -> None:
@@ -212,7 +250,7 @@ class ModelMapping(Generic[M]):
         fields = dict(document)
         if (identity := fields.pop("_id", _MISSING)) is not _MISSING and self.id is not None:
             fields[self.id.stored] = identity
-        model: M = build(self.model, Values(self.times).load_fields(fields, self.model))
+        model: M = build(self.model, Values(self.times, self.fields_of).load_fields(fields, self.model))
         return model
 
 

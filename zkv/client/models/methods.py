@@ -1,11 +1,13 @@
 """The methods of a typed collection, as generators that both clients run. They convert for `CollectionMethods`."""
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Any, Final, Generic, TypeVar
 
 from bson.binary import STANDARD
 from bson.codec_options import CodecOptions, DatetimeConversion
 
+from zkv.client.declared_models import CollectionModels, DeclaredModel
 from zkv.client.documents import Scope, TakesMigrations
 from zkv.client.models.form import ModelForm
 from zkv.client.models.index_upkeep import IndexUpkeep
@@ -45,26 +47,67 @@ _AS_SENT: Final = PythonTypes(CodecOptions(datetime_conversion=DatetimeConversio
 
 
 class Declaration(Generic[M]):
-    """What a program has declared about a collection. Its handles in all transactions share it."""
+    """What a program has declared about a collection. Its handles in all transactions share it.
 
-    def __init__(self, scope: Scope[Any], namespace: Namespace, model: type[M], indexes: Indexes, times: Times) -> None:
+    The store sees the documents through `seen_form`, which is None with the option `as_stored`.
+    """
+
+    mapping: ModelMapping[M]
+    form: ModelForm[M]
+    seen_form: ModelForm[M] | None
+    duplicates: TextDuplicates
+
+    def __init__(
+        self, scope: Scope[Any], namespace: Namespace, model: type[M], indexes: Indexes, times: Times, as_stored: bool
+    ) -> None:
         if scope.types.has_options:
             what = "a typed collection takes no codec_options, because its model decides the types"
             raise InvalidRequest(what, advice="leave them out")
+        if not isinstance(as_stored, bool):
+            raise InvalidRequest(f"as_stored must be True or False, not {as_stored!r}")
         self.namespace = namespace
-        self.mapping = ModelMapping(model, times, str(namespace))
-        self.form = ModelForm(self.mapping)
-        if scope.buffer is not None:
-            scope.client_store().take_postponed(namespace, self.form)
-        self.duplicates = TextDuplicates(self.form)
+        self._others: list[DeclaredModel] = []
+        self._use(ModelMapping(model, times, str(namespace), as_stored=as_stored))
         self.indexes = DeclaredIndexes(self.mapping, indexes)
         self.raw_types = PythonTypes(CodecOptions(uuid_representation=STANDARD, tz_aware=times != "naive"))
+        self._models = CollectionModels() if scope.models is None else scope.models.of(namespace)
+        self.declare_beside(self)
+        if scope.buffer is not None and not as_stored:
+            scope.client_store().take_postponed(namespace, self.form)
+
+    def declare_beside(self, other: "Declaration[Any]") -> None:
+        """Count the model of the other declaration among those of this collection."""
+        self._models.add(DeclaredModel(other.mapping.model, other.mapping.times), self)
+
+    def learn(self, declared: tuple[DeclaredModel, ...]) -> None:
+        """Take note of all models of the collection."""
+        own = self.mapping
+        if (others := [one for one in declared if one.model is not own.model]) != self._others:
+            self._others = others
+            models = [one.model for one in others]
+            self._use(ModelMapping(own.model, own.times, own.collection, models, as_stored=own.as_stored))
+
+    def _use(self, mapping: ModelMapping[M]) -> None:
+        form = ModelForm(mapping, partial(_other_forms, mapping, self._others))
+        self.mapping, self.form, self.duplicates = mapping, form, TextDuplicates(form)
+        self.seen_form = None if mapping.as_stored else form
 
 
-def require_no_options(indexes: Indexes, times: Times) -> None:
+def _other_forms(own: ModelMapping[Any], declared: Sequence[DeclaredModel]) -> list[ModelForm[Any]]:
+    forms = []
+    for model, times in declared:
+        if model in own.others:
+            others = [own.model, *(one for one in own.others if one is not model)]
+            forms.append(ModelForm(ModelMapping(model, times, own.collection, others)))
+    return forms
+
+
+def require_no_options(indexes: Indexes, times: Times, as_stored: bool) -> None:
     """Raise InvalidRequest if a collection without a model got the options of a typed one."""
     if indexes or times != "exact":
         raise InvalidRequest("indexes and times need a model", advice="give one, or use create_index and codec_options")
+    if as_stored:
+        raise InvalidRequest("as_stored needs a model", advice="leave it out, because dicts are always seen as stored")
 
 
 class TypedAttributes(TakesMigrations[A], Generic[A, M]):
@@ -88,7 +131,7 @@ class TypedAttributes(TakesMigrations[A], Generic[A, M]):
         return (
             None
             if stored is None
-            else self._scope.client_store().id_read(self._declared.namespace, stored, self._declared.form)
+            else self._scope.client_store().id_read(self._declared.namespace, stored, self._declared.seen_form)
         )
 
     def _found(self, content: bytes) -> M:
@@ -100,9 +143,9 @@ class ModelMethods(Generic[M]):
 
     def __init__(self, scope: Scope[Any], declared: Declaration[M]) -> None:
         self._scope, self._store = scope, scope.store()
-        self._namespace, self._mapping, self._form = declared.namespace, declared.mapping, declared.form
+        self._namespace, self._mapping, self._form = declared.namespace, declared.mapping, declared.seen_form
         self._duplicates = declared.duplicates
-        self._upkeep = IndexUpkeep(scope, self._store, declared.namespace, declared.indexes)
+        self._upkeep = IndexUpkeep(scope, self._store, declared.namespace, declared.indexes, self._form)
 
     def insert_one(self, document: M) -> Steps[InsertOneResult]:
         """Insert a model, and return its id. An id that is None is generated, and set unless the model is frozen."""
@@ -226,14 +269,14 @@ class ModelMethods(Generic[M]):
 
     def _plain(self) -> Steps[CollectionMethods]:
         """Return the methods for a read or delete."""
-        steps = self._upkeep.before_read()
-        yield from self._after_postponed(steps) if self._form.postponed else steps
-        return CollectionMethods(self._store.in_form(self._form), self._namespace, _AS_SENT)
+        form, steps = self._form, self._upkeep.before_read()
+        yield from self._after_postponed(form, steps) if form and form.postponed else steps
+        return CollectionMethods(self._store.in_form(form), self._namespace, _AS_SENT)
 
     def _write(self, write: Callable[[CollectionMethods], Steps[T]], *, inserted: int = 0) -> Steps[T]:
         """Run a write of documents. `inserted` is the number of those of an insert, which are valid models."""
         store, without_text = self._scope.client_store(), frozenset[str]()
-        cached = store.cached(self._namespace)
+        cached = store.cached(self._namespace) if self._form else None
         if cached is not None and not cached.is_in_one_shard and inserted < BULK_DOCUMENTS:
             search = self._duplicates.paths_without_text(store, cached)
             without_text = yield from search if self._scope.buffer is None else outside_transaction(search)
@@ -242,25 +285,27 @@ class ModelMethods(Generic[M]):
             self._upkeep.check(collection, before, after)
             if not inserted:
                 self._mapping.check_update(before, after)
-            return self._duplicates.searches(collection, before, after, without_text)
+            return self._duplicates.searches(collection, before, after, without_text) if self._form else []
 
         plain = CollectionMethods(self._store.checking(check, self._form), self._namespace, _AS_SENT)
         return (yield from self._upkeep.write(lambda: self._after_guard_indexes(write(plain))))
 
     def _after_guard_indexes(self, steps: Steps[T]) -> Steps[T]:
+        if (form := self._form) is None:
+            return steps
         collection = self._scope.client_store().cached(self._namespace)
-        if collection is not None and collection is not self._form.guarded:
-            self._form.guarded = collection
-            postpone_usual(self._form, collection)
-        return self._after_postponed(steps) if self._form.postponed else steps
+        if collection is not None and collection is not form.guarded:
+            form.guarded = collection
+            postpone_usual(form, collection)
+        return self._after_postponed(form, steps) if form.postponed else steps
 
-    def _after_postponed(self, steps: Steps[T]) -> Steps[T]:
+    def _after_postponed(self, form: ModelForm[M], steps: Steps[T]) -> Steps[T]:
         """Build the postponed guard indexes, unless that would make the caller's transaction fail. Run the steps."""
         buffer, store = self._scope.buffer, self._scope.client_store()
         if buffer is None:
-            yield from store.build_postponed(self._namespace, self._form)
-        elif not any(join(buffer, store).depends_on(id) for id, _ in list(self._form.postponed)):
-            yield from outside_transaction(store.build_postponed(self._namespace, self._form))
+            yield from store.build_postponed(self._namespace, form)
+        elif not any(join(buffer, store).depends_on(id) for id, _ in list(form.postponed)):
+            yield from outside_transaction(store.build_postponed(self._namespace, form))
             self._store.forget(self._namespace)
         return (yield from steps)
 

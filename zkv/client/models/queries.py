@@ -5,7 +5,8 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.shapes import ANY, Refused, Shape, fields_in
+from zkv.client.models.shapes import ANY, Refused, Shape, fields_in, is_url
+from zkv.client.models.text_forms import is_stored_as_text
 from zkv.client.models.values import StoredSet, Values, WrittenValues, parsed
 from zkv.documents.methods import IndexKeys, Spec, sort_fields
 from zkv.documents.store.layout.bson_codec import Document
@@ -24,8 +25,8 @@ class Translation:
 
     def __init__(self, mapping: ModelMapping[Any]) -> None:
         self._mapping = mapping
-        self._values = Values(mapping.times)
-        self._written = WrittenValues(mapping.times)
+        self._values = Values(mapping.times, respells=not mapping.as_stored)
+        self._written = WrittenValues(mapping.times, mapping.fields_of, respells=not mapping.as_stored)
         self._identifiers: dict[str, Shape] = {}  # the items that `$[name]` stands for in the update
 
     def path(self, path: str, inside: Shape | None = None) -> tuple[str, Shape]:
@@ -154,7 +155,9 @@ class Translation:
         """Convert a value that is compared with a field, or with the items of an array."""
         if shape.items.options and len(shape.options) == 1 and not isinstance(value, list | tuple | set | frozenset):
             shape = shape.items
-        value = parsed(value, shape, place)
+        if type(value) is str and operator in _RANGES and is_stored_as_text(shape.only) and not is_url(shape.only):
+            return value  # a bound such as "/home/" need not be a value of the class
+        value = parsed(value, shape, place, respells=False)
         if isinstance(value, datetime) and value.utcoffset() is not None and self._values.times == "exact":
             value = value.astimezone(UTC)
             if operator in _RANGES and (rest := value.microsecond % 1_000):

@@ -15,13 +15,13 @@ A path leaves out the positions in arrays, and has `*` for the key of a dict.
 
 import json
 from collections import deque
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
+from zkv.client.models.kinds import Signature, signature_of
 from zkv.client.models.old_names import has_copy
 from zkv.client.models.shapes import Field, Refused, Shape, fields_in
-from zkv.client.models.signatures import Signature, signature_of
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Rename
 from zkv.documents.values import MISSING, sort_key
@@ -30,12 +30,13 @@ _ALIAS: Final = "alias"
 _PYTHON: Final = "python"
 _SAME: Final = "same"
 _READER: Final = "reader"
+_FieldsOf = Callable[[Any], list[Field]]
 
 
-def renames_in(kind: Any, fields: Sequence[Field]) -> set[Rename]:
+def renames_in(kind: Any, fields: Sequence[Field], fields_of: _FieldsOf) -> set[Rename]:
     """Return the records of a model with these fields, and of its nested models."""
     records = {_reader("", kind, fields)}
-    for parent, field in _all_fields(fields, records):
+    for parent, field in _all_fields(fields, fields_of, records):
         records |= {(_PYTHON if old == field.name else _ALIAS, parent + old, field.stored) for old in field.other_names}
     return _if_any_name(records)
 
@@ -43,13 +44,6 @@ def renames_in(kind: Any, fields: Sequence[Field]) -> set[Rename]:
 def of_writes(records: set[Rename]) -> set[Rename]:
     """Select the records that a model's first write stores."""
     return _if_any_name({one for one in records if one[0] != _PYTHON})
-
-
-def of_migration(records: set[Rename], other_fields: Sequence[Field]) -> set[Rename]:
-    """Select all records but those of Python names that other models store. All nested paths count as one."""
-    taken = {(bool(parent), field.stored) for parent, field in _all_fields(other_fields, set())}
-    unrelated = {(_PYTHON, path, new) for _, path, new in records if ("." in path, path.rpartition(".")[2]) in taken}
-    return _if_any_name(records - unrelated)
 
 
 def _if_any_name(records: set[Rename]) -> set[Rename]:
@@ -62,7 +56,7 @@ def _reader(path: str, kind: Any, fields: Sequence[Field]) -> Rename:
     return _READER, path, json.dumps(signature_of(kind, fields))
 
 
-def _all_fields(fields: Sequence[Field], records: set[Rename]) -> Iterator[tuple[str, Field]]:
+def _all_fields(fields: Sequence[Field], fields_of: _FieldsOf, records: set[Rename]) -> Iterator[tuple[str, Field]]:
     """Yield the fields at any depth, each after its object's path. Each nested model adds one of `records`."""
     first_paths: dict[Any, str] = {}
     waiting = deque(("", one) for one in fields if one.stored != "_id")
@@ -74,8 +68,8 @@ def _all_fields(fields: Sequence[Field], records: set[Rename]) -> Iterator[tuple
                 records.add((_SAME, path, first_paths[kind]))
             else:
                 first_paths[kind] = path
-                records.add(_reader(path, kind, fields_in(kind)))
-                waiting += [(path, one) for one in fields_in(kind)]
+                records.add(_reader(path, kind, fields_of(kind)))
+                waiting += [(path, one) for one in fields_of(kind)]
 
 
 def _nested_models(field: Field, parent: str) -> list[tuple[str, Any]]:

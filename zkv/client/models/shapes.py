@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, Union, get_args, 
 import msgspec
 from bson import ObjectId
 
-from zkv.client.models import factories
+from zkv.client.models.libraries import schema_of
 
 # These classes of pydantic only stand in annotations. Their values are ordinary dates and datetimes.
 _MARKERS: Final = {
@@ -19,7 +19,6 @@ _MARKERS: Final = {
     **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime),
 }
 _AS_STORED: Final = frozenset((str, int, float, bool, bytes, ObjectId, NoneType))
-_CONVERTERS: Final = ("BeforeValidator", "WrapValidator", "PlainValidator")
 
 
 class Refused(ValueError):
@@ -33,9 +32,10 @@ class Refused(ValueError):
 class Field(NamedTuple):
     """A field with its names in Python, in the document, and in the input of the library that builds the model.
 
-    - `is_constant`: the default is the same at each read.
+    - `is_constant`: the default is a value, and no factory.
     - `other_names`: a read also accepts the field under these.
     - `converts`: a validator gets the stored value, so a read may accept any type.
+    - `has_derived_default`: a validator or other fields decide what a read makes of the missing field.
     """
 
     name: str
@@ -57,6 +57,11 @@ class Field(NamedTuple):
     def is_required(self) -> bool:
         """Whether the model has no value for the field if a document lacks it."""
         return self.default is None and not self.has_derived_default
+
+    @property
+    def has_factory(self) -> bool:
+        """Whether a function without arguments makes the default."""
+        return self.default is not None and not self.is_constant
 
 
 class Shape:
@@ -196,7 +201,7 @@ def extra_of(kind: Any) -> str:
 
 def has_hooks(kind: Any) -> bool:
     """Whether a model has code that can set any of its fields at a read."""
-    if is_pydantic(kind) and kind.__pydantic_decorators__.model_validators:
+    if is_pydantic(kind) and (kind.__pydantic_decorators__.model_validators or converts_objects(kind)):
         return True
     if getattr(kind, "__pydantic_post_init__", None):  # pydantic also sets it for private attributes
         return bool(kind.model_post_init.__name__ != "init_private_attributes")
@@ -205,8 +210,7 @@ def has_hooks(kind: Any) -> bool:
 
 def converts_objects(kind: Any) -> bool:
     """Whether a validator gets the whole stored object, so a read may accept any names and types."""
-    validators = kind.__pydantic_decorators__.model_validators.values() if is_pydantic(kind) else ()
-    return any(one.info.mode != "after" for one in validators)
+    return is_pydantic(kind) and not is_root_model(kind) and schema_of(kind).converts
 
 
 def _fields(kind: Any) -> list[Field]:
@@ -241,7 +245,7 @@ fields_in: Final[Callable[[Any], list[Field]]] = lru_cache(1_024)(_fields)
 def _pydantic_field(kind: Any, name: str, info: Any) -> Field:
     has_default = not info.is_required() and not info.default_factory_takes_validated_data
     default = partial(info.get_default, call_default_factory=True) if has_default else None
-    is_constant = has_default and (info.default_factory is None or factories.is_constant(info.default_factory))
+    is_constant = has_default and info.default_factory is None
     is_ordered = any(getattr(one, "union_mode", "") == "left_to_right" for one in info.metadata)
     shape = Shape(*get_args(info.annotation)) if is_ordered else Shape(info.annotation)  # see `text_forms`
     field = Field(name, info.serialization_alias or name, name, shape, default, is_constant)
@@ -249,29 +253,15 @@ def _pydantic_field(kind: Any, name: str, info: Any) -> Field:
     taken |= kind.__pydantic_fields__.keys() - {name}
     aliases = getattr(info.validation_alias, "choices", [info.validation_alias])
     others = dict.fromkeys(one for one in (name, *aliases) if isinstance(one, str) and one not in taken)
-    is_derived = not has_default and not info.is_required()
-    return field._replace(
-        other_names=tuple(others), converts=_converts(kind, name, info), has_derived_default=is_derived
-    )
-
-
-def _converts(kind: Any, name: str, info: Any) -> bool:
-    validators = [one.info for one in kind.__pydantic_decorators__.field_validators.values()]
-    if any(one.mode != "after" and {name, "*"}.intersection(one.fields) for one in validators):
-        return True
-    if info.annotation is str and getattr(kind, "model_config", {}).get("coerce_numbers_to_str"):
-        return True
-    return any(map(_has_converter, (*info.metadata, info.annotation)))
-
-
-def _has_converter(annotation: Any) -> bool:
-    return type(annotation).__name__ in _CONVERTERS or any(map(_has_converter, get_args(annotation)))
+    schema = schema_of(kind).field(name)
+    is_derived = not info.is_required() and (not has_default or schema.validates_default)
+    return field._replace(other_names=tuple(others), converts=schema.converts, has_derived_default=is_derived)
 
 
 def _default(field: Any, missing: object) -> tuple[Any, bool]:
-    """Return the function that gives a field's default, if it has one, and whether that default is constant."""
+    """Return the function that gives a field's default, if it has one, and whether that default is a value."""
     if field.default_factory is not missing:
-        return field.default_factory, factories.is_constant(field.default_factory)
+        return field.default_factory, False
     return (
         (None, False) if field.default is missing or field.default is msgspec.UNSET else (lambda: field.default, True)
     )

@@ -105,6 +105,17 @@ def with_stored(values: Values, stored: Any, shown: Any, shape: Shape, path: Seq
     return shown if path[1:] else {name: one for name, one in shown.items() if name != path[0]}
 
 
+def tested_for_none(spec: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the paths at which a filter asks for None."""
+    for path, condition in spec.items():
+        if path in LOGICAL:
+            yield from (inner for one in condition for inner in tested_for_none(one))
+            continue
+        tests = condition if is_operators(condition) else {"$eq": condition}
+        if None in (tests.get("$eq", ""), *tests.get("$in", ())):
+            yield path
+
+
 def has_any(spec: Any, operators: frozenset[str]) -> bool:
     """Whether a filter has one of these operators at any depth."""
     if isinstance(spec, dict):

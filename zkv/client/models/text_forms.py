@@ -111,11 +111,6 @@ def is_stored_as_text(kind: Any) -> bool:
     return issubclass(kind, (time, *STORED_AS_TEXT)) or is_url(kind) or _name_in_pydantic(kind) in _BY_NAME_IN_PYDANTIC
 
 
-def is_address(kind: type) -> bool:
-    """Whether this is a class of IP addresses or networks."""
-    return kind.__module__ == "ipaddress" or kind.__name__.startswith("IPvAny")
-
-
 def _readers(shape: Shape) -> Iterator[Any]:
     """Yield the classes that a text can become. An annotation that also allows `str` keeps each text."""
     for one in map(Shape, shape.annotations):

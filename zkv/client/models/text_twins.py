@@ -14,7 +14,7 @@ from uuid import UUID
 from bson import ObjectId
 
 from zkv.client.models.form import ModelForm
-from zkv.client.models.signatures import Signature, signature_of
+from zkv.client.models.kinds import Signature, signature_of
 from zkv.client.models.spellings import IN_ANY_DOCUMENT, parse_text, with_parsed
 from zkv.documents.store.catalogue.forms import TextSearch
 from zkv.documents.store.indexes.entries import has_same_entries

@@ -5,16 +5,17 @@ the `new` one that the write has made of that. All are BSON.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
 from zkv.client.models.alignment import aligned
 from zkv.client.models.building import build
 from zkv.client.models.dict_keys import with_read_keys
+from zkv.client.models.kinds import lacks_marks
 from zkv.client.models.old_names import held_names, with_field, without_copies
 from zkv.client.models.renames import Renames, require_noticed
-from zkv.client.models.shapes import Field, Refused, Shape, extra_of, fields_in, has_hooks
+from zkv.client.models.shapes import Field, Refused, Shape, converts_objects, extra_of, fields_in
 from zkv.client.models.values import Values
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.values import MISSING, sort_key
@@ -33,7 +34,7 @@ def declared(values: Values, stored: Any, shape: Shape) -> Any:
         return stored
     if not shape.models:
         return {name: declared(values, one, shape.entries) for name, one in stored.items()}
-    return declared_fields(values, stored, shape, fields_in(values.model_of(stored, shape)))
+    return declared_fields(values, stored, shape, values.fields_of(values.model_of(stored, shape)))
 
 
 def declared_fields(values: Values, stored: Document, shape: Shape, fields: Sequence[Field]) -> Document:
@@ -49,14 +50,24 @@ def declared_fields(values: Values, stored: Document, shape: Shape, fields: Sequ
 
 
 class Merge:
-    """Puts the undeclared parts of a stored value into the new one. Its methods raise Refused."""
+    """Puts the undeclared parts of a stored value into the new one. Its methods raise Refused.
 
-    def __init__(self, values: Values, renames: Renames) -> None:
+    - `names_of_others`: see `ModelMapping`.
+    - `is_update`: the caller has named what changes. So a list that it sets has new items where no old one matches.
+    """
+
+    def __init__(
+        self, values: Values, renames: Renames, names_of_others: Mapping[Any, set[str]], *, is_update: bool
+    ) -> None:
         self._values = values
         self._renames = renames
+        self._names_of_others = names_of_others
+        self._is_update = is_update
 
     def _within(self, renames: Renames, name: str) -> "Merge":
-        return Merge(self._values, renames.within(name)) if renames.records else self
+        if not renames.records:
+            return self
+        return Merge(self._values, renames.within(name), self._names_of_others, is_update=self._is_update)
 
     def fields(
         self,
@@ -68,20 +79,23 @@ class Merge:
     ) -> Document:
         """Merge the stored, shown and new version of an object. `read` builds its model."""
         stored, shown, new = versions
-        if written is SAVED and _is_of_other_model(self._values, stored, fields, read):
+        if written is SAVED and lacks_marks(stored, fields, self._values.load, read):
             return new
         names = {name for field in fields for name in (field.stored, *held_names(stored, field))}
         others = {name: one for name, one in stored.items() if name not in names}
         if extra_of(kind) == "allow":  # `new` has the extras, but a Python name is never one
             old_names = {name for one in fields for name in one.other_names if name in new or name == one.name}
             others = {name: one for name, one in others.items() if name in old_names}
-        if written is SAVED and has_hooks(kind):  # a validator can read an old name, which would undo the write
-            others = {name: one for name, one in others.items() if not _changes_model(read, new, {name: one})}
+        if converts_objects(kind):
+            others = {name: one for name, one in others.items() if not _undoes(read, stored, new, name, written)}
+        if written is SAVED and extra_of(kind) == "forbid":
+            others = {}
         merged = {name: one for name, one in stored.items() if name in names or name in others}
         renames = self._renames.of_object(stored, stored | new) if self._renames.records else self._renames
+        known = names.union(self._names_of_others.get(kind, ())) if renames.records else names
         for field in fields:
             part = _part(written, field.stored)
-            if part is not None and renames.records and not _admits(renames, versions, field.stored, names, written):
+            if part is not None and renames.records and not _admits(renames, versions, field.stored, known, written):
                 continue
             if part is not None and (field.stored in shown or field.stored in new):
                 old = next((stored[name] for name in field.names if name in stored), MISSING)
@@ -110,7 +124,7 @@ class Merge:
         has_other_id = written is SAVED and _id_of(stored) is not None and _id_of(shown) not in (None, _id_of(new))
         if kind is not self._values.model_of(shown, shape) or is_free or has_other_id:
             return new
-        return self.fields((stored, shown, new), kind, fields_in(kind), written, partial(self._read, kind))
+        return self.fields((stored, shown, new), kind, self._values.fields_of(kind), written, partial(self._read, kind))
 
     def _aligned(self, stored: list[Any], shown: list[Any], shape: Shape) -> list[Any]:
         """Return the stored item of each shown one. Raises Refused if a wrong guess would matter."""
@@ -156,7 +170,8 @@ class Merge:
             new_groups = _grouped(new_left, identity)
             for key, olds in _grouped(old_left, identity).items():
                 news = new_groups.get(key, [])
-                if identity is first_field and (len(olds) > 1 or olds != news or written is RESIZED):
+                is_same_item = len(olds) == len(news) == 1 and (olds == news or self._is_update)
+                if identity is first_field and (not is_same_item or written is RESIZED):
                     continue
                 is_guess = 0 < len(news) < len(olds) or (identity is _id_of and news and len(olds + news) > 2)
                 if is_guess and len({sort_key(stored[at]) for at in olds}) > 1:
@@ -164,7 +179,7 @@ class Merge:
                 for at, old in zip(news, olds, strict=False):
                     pairs[at] = old
                     del new_left[at], old_left[old]
-        if written is SAVED:  # each remaining item was either removed, or changed into a new one of its model
+        if written is SAVED and not self._is_update:  # each remaining item was removed, or changed into a new one
             kinds = {self._kind(one, shape) for one in new_left.values()}
             unclear += [
                 at for at, one in old_left.items() if _id_of(stored[at]) is None and self._kind(one, shape) in kinds
@@ -172,7 +187,7 @@ class Merge:
         for at in unclear:
             if names := sorted(self._undeclared(stored[at], shown[at], shape)):
                 what = f"list item {at} has the undeclared field `{names[0]}`, but no clear match in the new list"
-                raise Refused(what, "change the list with update_one, or give the model of its items a field `id`")
+                raise Refused(what, "change its items by `$pull`, `$push` or their paths, or give them a field `id`")
         return pairs
 
     def _first_field(self, shape: Shape, item: Any) -> Hashable:
@@ -195,7 +210,7 @@ class Merge:
             items = aligned(self._values, stored, shown, shape).items
             parts = [(*pair, shape.items) for pair in zip(items, shown, strict=True)]
         elif isinstance(stored, dict) and isinstance(shown, dict):
-            fields = fields_in(self._values.model_of(shown, shape)) if shape.models else []
+            fields = self._values.fields_of(self._values.model_of(shown, shape)) if shape.models else []
             known = {name: (one, shape.entries) for name, one in shown.items()}
             for field in fields:
                 known |= dict.fromkeys(held_names(stored, field), (shown.get(field.stored), field.shape))
@@ -233,27 +248,26 @@ def _part(written: Any, name: str) -> Any:
     return written.get(name)
 
 
-def _is_of_other_model(
-    values: Values, stored: Document, fields: Sequence[Field], read: Callable[[Document], Any]
-) -> bool:
-    """Whether the object has another tag, or lacks a required field that no validator supplies."""
-    for field in fields:
-        is_tag = field.stored in stored and len(field.shape.choices) == len(field.shape.options) == 1
-        if is_tag and values.load(stored[field.stored], field.shape) not in (None, *field.shape.choices):
-            return True
-    if any(field.is_required and stored.keys().isdisjoint(field.names) for field in fields):
-        try:
-            read(stored)
-        except (ValueError, TypeError, LookupError):
-            return True
-    return False
+def _undoes(read: Callable[[Document], Any], stored: Document, new: Document, name: str, written: Any) -> bool:
+    """Whether a validator reads this undeclared field in place of the written values, so that it must go.
+
+    An update removes it only if the document was read the same without it.
+    """
+    more = {name: stored[name]}
+    if not _changes_model(read, new, more):
+        return False
+    rest = {other: one for other, one in stored.items() if other != name}
+    try:
+        return written is SAVED or (read(rest) is not None and not _changes_model(read, rest, more))
+    except (ValueError, TypeError, LookupError):
+        return False
 
 
 def _changes_model(read: Callable[[Document], Any], new: Document, more: Document) -> bool:
     try:
         first, with_more, last = read(new), read(new | more), read(new)  # in this order, a clock is no difference
         return bool(first == last != with_more)
-    except (ValueError, TypeError):  # the check of the write reports it
+    except (ValueError, TypeError, LookupError):  # the check of the write reports it
         return False
 
 

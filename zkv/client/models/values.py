@@ -8,7 +8,8 @@ import dataclasses
 import logging
 import re
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal, DecimalException
 from enum import Enum
@@ -21,7 +22,7 @@ from bson import Binary, Decimal128, Int64, ObjectId
 from bson.binary import UUID_SUBTYPE
 from bson.errors import InvalidId
 
-from zkv.client.models.building import STORED_AS_TEXT, build
+from zkv.client.models.building import STORED_AS_TEXT, build, by_either_library
 from zkv.client.models.old_names import held_names, require_unchanged_copies
 from zkv.client.models.shapes import (
     ANY,
@@ -34,6 +35,7 @@ from zkv.client.models.shapes import (
     is_root_model,
     is_url,
 )
+from zkv.client.models.text_forms import is_stored_as_text
 from zkv.core.client.codec_diagnosis import changed_part
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.values.order import sort_key
@@ -60,16 +62,22 @@ class _NoBsonType(Refused):
 class Values:
     """Converts the values of one operation.
 
-    `adjusted` has, by the `id` of a given datetime, the one that a read will return instead.
+    `adjusted` has, by the `id` of a given datetime, the one that a read will return instead. `fields_of` lists the
+    fields of a model with the old names that count. With `respells`, a text such as an email address is stored as its
+    class spells it. The values of a model have that spelling already.
     """
 
-    def __init__(self, times: Times) -> None:
+    def __init__(
+        self, times: Times, fields_of: Callable[[Any], list[Field]] = fields_in, *, respells: bool = False
+    ) -> None:
         self.times = times
+        self.fields_of = fields_of
+        self.respells = respells
         self.adjusted: dict[int, Any] = {}
 
     def store(self, value: Any, shape: Shape, place: str) -> Any:
         """Return the BSON value of `value`. Raises Refused, which names the `place`."""
-        value = parsed(value, shape, place)
+        value = parsed(value, shape, place, self.respells)
         if value is None or type(value) in (str, bool, float, bytes):
             return value
         if type(value) in (int, ObjectId):
@@ -117,7 +125,7 @@ class Values:
     def load_fields(self, stored: Mapping[str, Any], kind: Any) -> dict[str, Any]:
         """Return the input for a model of this class. Unknown fields stay, so that the class decides about them."""
         others, loaded = dict(stored), {}
-        for field in fields_in(kind):
+        for field in self.fields_of(kind):
             if field.stored in others:
                 one = others.pop(field.stored)
                 loaded[field.argument] = (
@@ -125,7 +133,7 @@ class Values:
                 )
         if not others:
             return loaded
-        for field in fields_in(kind):
+        for field in self.fields_of(kind):
             if field.other_names and field.stored != "_id" and (held := held_names(stored, field)):
                 require_unchanged_copies(stored, field)
                 if held[0] != field.stored:
@@ -226,7 +234,7 @@ class WrittenValues(Values):
         is_ambiguous = len(shape.options) > 1 and isinstance(value, date | timedelta | Enum)
         if not (is_untyped or is_record or is_ambiguous) or is_root_model(type(value)):
             return super().store(value, shape, place)
-        values = Values(self.times)
+        values = Values(self.times, self.fields_of)
         stored = values.store(value, shape, place)
         decoded = decode(encode({"": stored}))[""]
         if is_record and shape.allows(type(value)):
@@ -237,14 +245,32 @@ class WrittenValues(Values):
         return stored
 
 
+class ShownValues(Values):
+    """Converts what a read has returned, and leaves out each default that cannot be stored, such as `datetime.min`."""
+
+    def store_fields(self, model: Any, fields: Sequence[Field], place: str) -> dict[str, Any]:
+        """Return the BSON values of some fields of a model. Raises Refused for a value that is no default."""
+        stored: dict[str, Any] = {}
+        for field in fields:
+            try:
+                stored |= super().store_fields(model, [field], place)
+            except Refused:
+                if field.default is None or (field.is_constant and field.default() != getattr(model, field.name)):
+                    raise
+        return stored
+
+
 @lru_cache(256)
 def _warn_of_two_names(model: str, used: str, other: str) -> None:
     advice = "`zkv migrate --check` lists the documents in which they differ"
     _log.warning("%s reads `%s` and ignores `%s`, which can have different values; %s", model, used, other, advice)
 
 
-def parsed(value: Any, shape: Shape, place: str) -> Any:
-    """Convert text to the class of its field, and a float to a Decimal. As they are, they would match no document."""
+def parsed(value: Any, shape: Shape, place: str, respells: bool) -> Any:
+    """Convert text to the class of its field, and a float to a Decimal. As they are, they would match no document.
+
+    Inserts, filters and updates all use this function. See `Values` for `respells`.
+    """
     kind = shape.only
     try:
         if type(value) is float and kind is Decimal:
@@ -255,6 +281,9 @@ def parsed(value: Any, shape: Shape, place: str) -> Any:
             return kind(value)
     except (ValueError, DecimalException, InvalidId):
         raise Refused(f"the text for {place} is not a valid {kind.__name__}", "correct the value") from None
+    if respells and type(value) is str and is_stored_as_text(kind):
+        with suppress(ValueError):  # an invalid text matches no model, and the check of a write refuses it
+            return by_either_library(kind, value)
     return value
 
 

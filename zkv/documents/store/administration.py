@@ -132,9 +132,16 @@ class Administration:
         """
         return (yield from builds.create_indexes(self._writing(namespace), namespace, specs))
 
-    def declared_indexes(self, namespace: Namespace, specs: Sequence[Mapping[str, Any]]) -> declarations.Declarations:
-        """Return the object whose steps build the new ones among the indexes that a model declares."""
-        return declarations.Declarations(self._writing(namespace), namespace, specs)
+    def declared_indexes(
+        self,
+        namespace: Namespace,
+        specs: Sequence[Mapping[str, Any]],
+        form: Form | None = None,
+        *,
+        is_strict: bool = False,
+    ) -> declarations.Declarations:
+        """Return the object whose steps build the new ones among the indexes that a model with this form declares."""
+        return declarations.Declarations(self._writing(namespace), namespace, specs, form, is_strict=is_strict)
 
     def take_postponed(self, namespace: Namespace, form: Form) -> None:
         """Give a new form the guard indexes that transactions have lacked, whose own forms can have ended with them."""

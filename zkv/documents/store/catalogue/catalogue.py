@@ -172,13 +172,13 @@ class Catalogue:
             namespace = next((listed.namespace for listed in names if listed.id == collection.id), None)
         return None
 
-    def find_or_create(self, namespace: Namespace) -> Steps[Collection]:
+    def find_or_create(self, namespace: Namespace, has_text: Mapping[str, bool] | None = None) -> Steps[Collection]:
         """Find the collection to write to, and create it if there is none, as MongoDB's first insert does."""
         while True:
             found = yield from self.find_to_write(namespace)
             if found is not None:
                 return found
-            yield from self.create(namespace)
+            yield from self.create(namespace, has_text=has_text)
 
     def stamp(self) -> int:
         """Take a new stamp from the clock, later than all its earlier ones, for a note that is written now."""
@@ -193,12 +193,21 @@ class Catalogue:
         self._collections.clear()
 
     def create(
-        self, namespace: Namespace, options: Mapping[str, Any] | None = None, *, is_sharded: bool = False
+        self,
+        namespace: Namespace,
+        options: Mapping[str, Any] | None = None,
+        *,
+        is_sharded: bool = False,
+        has_text: Mapping[str, bool] | None = None,
     ) -> Steps[bool]:
-        """Create a collection, or return False if the name is taken."""
+        """Create a collection, or return False if the name is taken. See `Collection` for `has_text`."""
         check_new_name(namespace)
         indexes = id_index(options or {}, 1, is_approximate=False)
-        return (yield from self._create(lambda: self._new(namespace, options or {}, indexes, is_sharded=is_sharded)))
+
+        def new() -> Collection:
+            return self._new(namespace, options or {}, indexes, is_sharded=is_sharded)._replace(has_text=has_text or {})
+
+        return (yield from self._create(new))
 
     def create_temporary(self, namespace: Namespace, like: Collection | None) -> Steps[None]:
         """Create an empty collection with the options, ready indexes and shard key of `like`, if that is given.

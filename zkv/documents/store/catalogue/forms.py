@@ -61,6 +61,13 @@ class Deviation(NamedTuple):
     texts: tuple[str, ...] | None = None
 
 
+class WantedGuard(NamedTuple):
+    """A guard index that is not built. `path` is that of its deviation, if a query has lacked it."""
+
+    guard: Index
+    path: str | None = None
+
+
 class TextSearch(NamedTuple):
     """A search for the documents that have one value as text: see `sources.text_searches`.
 
@@ -92,7 +99,11 @@ class Lens(Protocol):
         ...
 
     def shown(self, document: Any) -> Any:
-        """Return a whole document in that form. Raises DocumentError."""
+        """Return a whole document in that form, unless it is of another kind. Raises DocumentError."""
+        ...
+
+    def as_read(self, document: Any) -> Any:
+        """Return a whole document of any kind in that form, as a sort sees it. Raises DocumentError."""
         ...
 
 
@@ -104,7 +115,7 @@ class Form(Protocol):
     `renames` begins with those of its own model. A write runs only when they equal `Collection.renames`.
     """
 
-    postponed: dict[tuple[bytes, str], Index]
+    postponed: dict[tuple[bytes, str], WantedGuard]
     unbuildable: set[tuple[bytes, str]]
 
     @property
@@ -124,6 +135,14 @@ class Form(Protocol):
 
     def selector(self, deviation: Deviation) -> bytes:
         """Return an encoded filter that each stored document with the deviation matches. It is empty if none can."""
+        ...
+
+    def index_values_of_missing(self, path: str) -> Sequence[Any] | None:
+        """Return what the caller now sees in place of a missing field, or None if that depends on the document."""
+        ...
+
+    def report_lack(self) -> None:
+        """Tell the user that a query has run without a guard index, which a migration would build."""
         ...
 
     def filter(self, spec: Mapping[str, Any], compile: Callable[[Mapping[str, Any]], Filter]) -> Filter:
@@ -155,6 +174,11 @@ class Form(Protocol):
     def without_text(self, document: Document, paths: Sequence[str], readers: Iterable[TextReader] = ()) -> Document:
         """Return the document with the values that its texts at these paths stand for."""
         ...
+
+
+def first_marks(form: Form | None) -> dict[str, bool]:
+    """Return the `Collection.has_text` of a collection that a caller with this form creates."""
+    return {"_id": False} if form is not None and form.reads_text_ids else {}
 
 
 def required_id(filter: Mapping[str, Any]) -> Any:

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import NamedTuple
 
+from zkv.documents.store.catalogue.forms import WantedGuard
 from zkv.documents.store.layout.collection import Collection, Index
 
 
@@ -26,6 +27,11 @@ class Declared(NamedTuple):
     blocks: bool
     is_exact: bool = False  # it is ready, and also treats null as declared
 
+    @property
+    def expires(self) -> bool:
+        """Whether it is a TTL index, whose build begins the deletion of documents."""
+        return self.definition.options.get("expireAfterSeconds") is not None
+
 
 class FailedBuild(NamedTuple):
     """Why an index could not be built. A build reads all documents, so writes start no other before `until_ms`."""
@@ -44,6 +50,7 @@ class KnownDeclarations:
 
     collection: Collection
     recorded: set[bytes] = field(default_factory=set)
+    retired: set[bytes] = field(default_factory=set)  # by a migration
     dropped: set[bytes] = field(default_factory=set)  # by this client, which ignores their records
     failures: dict[bytes, FailedBuild] = field(default_factory=dict)
     tried_for_reads: set[bytes] = field(default_factory=set)
@@ -51,7 +58,8 @@ class KnownDeclarations:
     reported: set[bytes] = field(default_factory=set)
     without_text: frozenset[str] = frozenset()  # the paths at which the last search has found no text
     text_search_due_ms: dict[str, int] = field(default_factory=dict)  # by path
-    postponed: dict[tuple[bytes, str], Index] = field(default_factory=dict)  # a copy of `Form.postponed`
+    lacked_guards: set[str] = field(default_factory=set)  # the names of those that are left to a migration
+    postponed: dict[tuple[bytes, str], WantedGuard] = field(default_factory=dict)  # a copy of `Form.postponed`
 
     def note_drop(self, fingerprints: set[bytes]) -> None:
         """Let the next write build these indexes again, if it declares them. Reads leave them absent."""

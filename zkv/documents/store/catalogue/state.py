@@ -1,7 +1,7 @@
 """The context that each operation gets: the caches of its client, and the options of its command."""
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from zkv.core.shard.atomic_batch import CheckRange
@@ -10,7 +10,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import WriteConflict
 from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.catalogue.catalogue import Catalogue
-from zkv.documents.store.catalogue.forms import Form
+from zkv.documents.store.catalogue.forms import Form, WantedGuard
 from zkv.documents.store.catalogue.index_usage import Reads
 from zkv.documents.store.catalogue.known_declarations import KnownDeclarations
 from zkv.documents.store.catalogue.plan_cache import RecentPlans
@@ -58,7 +58,8 @@ class StoreState(NamedTuple):
     duplicates: RecentDuplicates
     garbage: deque[bytes]  # the latest prefixes that this client has dropped
     declarations: dict[Namespace, KnownDeclarations]
-    build_guard_index: Callable[["StoreState", Namespace, Index], Steps[bool]]  # builds are in a layer above queries
+    # Builds are in a layer above queries.
+    build_guard_index: Callable[["StoreState", Namespace, Form, Sequence[WantedGuard]], Steps[bool]]
     allow_nulls: Callable[["StoreState", Collection, Index], Steps[None]]  # see `index_builds.optional_fields`
     validates: bool | WriteCheck = True
     collation: Collation | None = None

@@ -12,9 +12,10 @@ not in the index row, because clients of release 0.6.0 rewrite that without the 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from zkv.core.shard.commands import Put
+from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import Code, DocumentError, WriteConflict
 from zkv.documents.store.catalogue.catalogue import check, read_rows, rows_with_prefix
+from zkv.documents.store.catalogue.forms import Form, first_marks
 from zkv.documents.store.catalogue.known_declarations import Declared, FailedBuild, KnownDeclarations, Status
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.absent_indexes import mark_absent
@@ -29,6 +30,7 @@ from zkv.documents.store.indexes.declared import (
     optional_key,
     optional_paths,
     record_key,
+    required_paths,
 )
 from zkv.documents.store.indexes.specs import is_related, new_indexes, numbered
 from zkv.documents.store.layout import requests
@@ -64,13 +66,20 @@ def has_documents(state: StoreState, collection: Collection, filter: Mapping[str
 
 
 class Declarations:
-    """The indexes that one model declares for a collection. The state is that of a client, not of a transaction."""
+    """The indexes that one model declares for a collection. The state is that of a client, not of a transaction.
 
-    def __init__(self, state: StoreState, namespace: Namespace, specs: Specs) -> None:
+    `form` is that of the model. With `is_strict`, an absent index is built again unless a migration has retired it,
+    and a unique one counts each null.
+    """
+
+    def __init__(
+        self, state: StoreState, namespace: Namespace, specs: Specs, form: Form | None, *, is_strict: bool
+    ) -> None:
+        self._form, self._is_strict = form, is_strict
         self._state = state
         self._namespace = namespace
         self._specs = specs
-        self._key = encode({"specs": specs})
+        self._key = encode({"specs": specs, "is_strict": self._is_strict})
         self._failed_by_nulls: set[str] = set()  # the names of indexes
 
     def find(self) -> Steps[Collection | None]:
@@ -88,6 +97,8 @@ class Declarations:
         if state is not collection or records != len(known.recorded):
             records = len(known.recorded)
             found = [_compared(index, collection, known.recorded) for index in definitions(collection, self._specs)]
+            if self._is_strict:
+                found = [_strictly(one, collection, known.retired) for one in found]
             known.compared[self._key] = collection, records, found
         return found
 
@@ -108,7 +119,7 @@ class Declarations:
         yield from mark_absent(current, [one.definition for one in found if not is_enforced(one.definition, current)])
         return found
 
-    def build(self, *, is_explicit: bool = False) -> Steps[Collection]:
+    def build(self, *, is_explicit: bool = False, with_ttl: bool = True) -> Steps[Collection]:
         """Create the collection and its new indexes, record them, and return the resulting state.
 
         Each index is a build of its own, whose failure is noted in `known`. An explicit call does not pause after an
@@ -119,17 +130,20 @@ class Declarations:
         for _ in attempts():
             collection = yield from self._state.catalogue.current(self._namespace)
             if collection is None:
-                yield from self._state.catalogue.create(self._namespace)
+                yield from self._state.catalogue.create(self._namespace, has_text=first_marks(self._form))
                 continue
             first = first or collection
             # The records are read after the state that a build requires. So no build undoes a later drop.
             retired = yield from self._read_records(collection)
             if not (yield from self._record(collection)):
                 continue
+            if self._is_strict:
+                yield from self._count_nulls(collection)
             skipped = failed | (retired if is_explicit else self._paused_or_recorded(collection))
             wanted = [
                 one for one in self.compare(collection) if not is_related(one.definition, collection.ready_indexes)
             ]
+            wanted = [one for one in wanted if with_ttl or not one.expires]
             chosen = next((one for one in wanted if one.fingerprint not in skipped), None)
             if chosen is None:
                 return collection
@@ -139,7 +153,8 @@ class Declarations:
 
     def _paused_or_recorded(self, collection: Collection) -> set[bytes]:
         known, now_ms = self.known(collection), self._state.environment().now_ms
-        return known.recorded | {key for key, failure in known.failures.items() if now_ms < failure.until_ms}
+        absent = known.retired if self._is_strict else known.recorded
+        return absent | {key for key, failure in known.failures.items() if now_ms < failure.until_ms}
 
     def _try_build(self, collection: Collection, declared: Declared, first: Collection) -> Steps[bool]:
         """Take one step towards the index. Returns False if it cannot be built."""
@@ -183,6 +198,9 @@ class Declarations:
         values = {keys[key]: row.value for key, row in rows.items() if row is not None}
         retired = {key for key, value in values.items() if value == RETIRED}
         known = self.known(collection)
+        if known.retired.intersection(keys.values()) != retired:
+            known.retired = known.retired.difference(keys.values()) | retired
+            known.compared.clear()
         known.dropped -= retired | {fingerprint(index) for index in collection.ready_indexes}
         known.recorded.update(values.keys() - known.dropped)
         return retired
@@ -191,6 +209,14 @@ class Declarations:
         """Return the key and the fingerprint of the record of each optional field."""
         fields = [(index, path) for index in definitions(collection, self._specs) for path in optional_paths(index)]
         return {optional_key(collection, *field): optional_fingerprint(*field) for field in fields}
+
+    def _count_nulls(self, collection: Collection) -> Steps[None]:
+        """Delete the records by which an earlier declaration has allowed a second null in these indexes."""
+        indexes = definitions(collection, self._specs)
+        keys = [optional_key(collection, index, path) for index in indexes for path in required_paths(index)]
+        rows = (yield from read_rows(keys)) if keys else {}
+        if deletes := [Delete(key) for key, row in rows.items() if row is not None]:
+            yield from requests.written(deletes)
 
     def _record(self, collection: Collection) -> Steps[bool]:
         """Write the missing records of ready indexes and optional fields. Returns False after a concurrent change."""
@@ -219,3 +245,14 @@ def _compared(index: Index, collection: Collection, recorded: set[bytes]) -> Dec
     if is_related(index, collection.ready_indexes):
         return Declared(index, key, Status.DIFFERENT, blocks=not is_enforced(index, collection))
     return Declared(index, key, Status.MISSING, blocks=True)
+
+
+def _strictly(declared: Declared, collection: Collection, retired: set[bytes]) -> Declared:
+    """Return the status of an index for a strict declaration."""
+    index = declared.definition
+    if declared.status is Status.REMOVED:
+        return declared if declared.fingerprint in retired else _compared(index, collection, set())
+    if index.is_unique and not declared.is_exact and declared.status in (Status.PRESENT, Status.UNRECORDED):
+        lenient = [one for one in collection.ready_indexes if is_same_declaration(index, one) and one.allows_many_nulls]
+        return declared._replace(status=Status.DIFFERENT, blocks=True) if lenient else declared
+    return declared

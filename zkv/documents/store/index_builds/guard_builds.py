@@ -1,33 +1,54 @@
-"""Builds guard indexes, at the latest for the first query that needs them: see `indexes.guard_indexes`."""
+"""Builds guard indexes: see `indexes.guard_indexes`.
+
+A request builds them only in a small collection. In a large one, a query runs without its guard index, and leaves a
+record of it. A migration builds the usual guard indexes and the recorded ones.
+"""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
+from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.catalogue.forms import Form
+from zkv.documents.store.catalogue.catalogue import check, rows_with_prefix
+from zkv.documents.store.catalogue.forms import Form, WantedGuard
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import await_build, begin_build, remove
 from zkv.documents.store.index_builds.declarations import has_documents
-from zkv.documents.store.indexes.guard_indexes import GUARD_INDEXES_MAX
+from zkv.documents.store.indexes.guard_indexes import GUARD_INDEXES_MAX, GUARD_PREFIX, guard_index
 from zkv.documents.store.indexes.specs import numbered
+from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import GUARD_FIELDS, Collection, Index, Namespace
+from zkv.documents.store.layout.keys import DECLARED
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.planning.other_forms import usual_guard_indexes
 from zkv.errors import AccessDeniedError, OutOfDiskSpace, QuotaExceeded, ZkvError
 
 _USUAL_MAX: Final = GUARD_INDEXES_MAX // 2  # the rest is for queries, and for another release
-_MANY_DOCUMENTS: Final = 200  # no write waits until so many are indexed for other callers
+_MANY_DOCUMENTS: Final = 200  # no request waits until so many are indexed
 _UNASKED: Final = "unasked "  # before the name in a key of `Form.postponed`: no query has needed this index yet
+_LACKED: Final = DECLARED + b"guard "  # before the name in the key of a record; its value is the deviation's path
+_CANNOT_WRITE: Final = (AccessDeniedError, DocumentError, OutOfDiskSpace, QuotaExceeded)
 
 
-def build_guard_index(state: StoreState, namespace: Namespace, *indexes: Index) -> Steps[bool]:
-    """Build the indexes, or wait for their build. Returns False if this client cannot get all of them."""
+def build_guard_index(
+    state: StoreState, namespace: Namespace, form: Form, wanted: Sequence[WantedGuard]
+) -> Steps[bool]:
+    """Build the indexes for a request, unless the collection is large. Returns False if it must go on without one."""
     try:
-        return (yield from _build(state, namespace, indexes))
-    except (AccessDeniedError, DocumentError, OutOfDiskSpace, QuotaExceeded):
-        return False
+        collection = yield from state.catalogue.current(namespace)
+        if collection is None:
+            return False
+        if {one.guard.name for one in wanted} <= {one.name for one in collection.indexes if one.is_ready}:
+            return True
+        if not (yield from has_documents(state, collection, {}, _MANY_DOCUMENTS)):
+            return (yield from _build(state, namespace, list({one.guard.name: one.guard for one in wanted}.values())))
+        yield from _record_lack(state, collection, form, wanted)
+    except _CANNOT_WRITE:
+        pass
     except ZkvError as error:
         raise error.with_effect("none") from error.__cause__  # no document was written
+    return False
 
 
 def postpone_usual(form: Form, collection: Collection) -> None:
@@ -36,34 +57,58 @@ def postpone_usual(form: Form, collection: Collection) -> None:
     for index in usual_guard_indexes(form, collection)[:_USUAL_MAX]:
         key = (collection.id, _UNASKED + index.name)
         if index.name not in existing and key not in form.unbuildable:
-            form.postponed[key] = index
+            form.postponed[key] = WantedGuard(index)
 
 
 def build_postponed(state: StoreState, namespace: Namespace, form: Form) -> Steps[None]:
-    """Try to build each index of `Form.postponed`. In a large collection, build only those that queries lacked."""
+    """Try to build each index of `Form.postponed`."""
     postponed, form.postponed = dict(form.postponed), {}
-    if unasked := {key for key in postponed if key[1].startswith(_UNASKED)}:
-        collection = yield from state.catalogue.current(namespace)
-        if collection is not None and (yield from has_documents(state, collection, {}, _MANY_DOCUMENTS)):
-            form.unbuildable.update(unasked)
-            postponed = {key: one for key, one in postponed.items() if key not in unasked}
-    indexes = {one.name: one for one in postponed.values()}
-    if indexes and not (yield from build_guard_index(state, namespace, *indexes.values())):
+    if postponed and not (yield from build_guard_index(state, namespace, form, list(postponed.values()))):
         form.unbuildable.update(postponed)
 
 
 def renew_guard_indexes(state: StoreState, namespace: Namespace, forms: Sequence[Form], *, prune: bool) -> Steps[None]:
-    """Build the usual guard indexes of these forms. With `prune`, or to make room, first drop the others."""
+    """Build the guard indexes that these forms need. With `prune`, or to make room, first drop the others."""
     for _ in attempts():
         collection = yield from state.catalogue.current(namespace)
         if collection is None:
             return
-        usual = {one.name: one for form in forms for one in usual_guard_indexes(form, collection)}
-        others = [one for one in _guards_of(collection).values() if one.name not in usual and one.is_ready]
-        must_drop = others and (prune or len(usual) + len(others) > GUARD_INDEXES_MAX)
+        needed = yield from _recorded(collection, forms, prune=prune)
+        needed |= {one.name: one for form in forms for one in usual_guard_indexes(form, collection)}
+        others = [one for one in _guards_of(collection).values() if one.name not in needed and one.is_ready]
+        must_drop = others and (prune or len(needed) + len(others) > GUARD_INDEXES_MAX)
         if not must_drop or (yield from remove(state, collection, others, [])):
-            yield from build_guard_index(state, namespace, *usual.values())
+            with suppress(*_CANNOT_WRITE):
+                yield from _build(state, namespace, list(needed.values()))
             return
+
+
+def _record_lack(state: StoreState, collection: Collection, form: Form, wanted: Sequence[WantedGuard]) -> Steps[None]:
+    """Tell the user and the next migration what queries lack, once for a client. This fails no open transaction."""
+    known = state.known_declarations(collection).lacked_guards
+    new = {one.guard.name: one.path for one in wanted if one.path is not None and one.guard.name not in known}
+    if new and not known:
+        form.report_lack()
+    known.update(new)
+    if new:
+        puts = [Put(collection.prefixes[0] + _LACKED + name.encode(), path.encode()) for name, path in new.items()]
+        yield from requests.written([check(collection, 0), *puts])
+
+
+def _recorded(collection: Collection, forms: Sequence[Form], *, prune: bool) -> Steps[dict[str, Index]]:
+    """Return the recorded guard indexes that one of the forms defines. With `prune`, delete the other records."""
+    prefix = collection.prefixes[0] + _LACKED
+    found: dict[str, Index] = {}
+    for key, _, value in (yield from rows_with_prefix(prefix)):
+        name, path = key.removeprefix(prefix).decode(errors="replace"), value.decode(errors="replace")
+        if not name.startswith(GUARD_PREFIX):  # the fingerprint of a declared index can begin so too
+            continue
+        selectors = [selector for form in forms for selector in map(form.selector, form.deviations(path)) if selector]
+        defined = [guard_index(one, is_global=path in collection.placement) for one in selectors]
+        found |= {one.name: one for one in defined if one.name == name}
+        if prune and name not in found:
+            yield from requests.written([Delete(key)])
+    return found
 
 
 def _guards_of(collection: Collection) -> dict[str, Index]:

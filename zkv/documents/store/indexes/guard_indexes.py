@@ -10,6 +10,7 @@ from typing import Final
 from zkv.documents.store.layout.bson_codec import decode
 from zkv.documents.store.layout.collection import GUARD_FIELDS, Index
 
+GUARD_PREFIX: Final = "zkv_guard_"
 GUARD_INDEXES_MAX: Final = 16  # of one collection, because each write tests their filters
 
 
@@ -19,6 +20,6 @@ def guard_index(selector: bytes, *, is_global: bool) -> Index:
 
     A global index has the entries of all buckets in the first one. The option `unique` has that effect.
     """
-    name = "zkv_guard_" + blake2b(selector + bytes([is_global]), digest_size=8).hexdigest()
+    name = GUARD_PREFIX + blake2b(selector + bytes([is_global]), digest_size=8).hexdigest()
     options = {"hidden": True, "unique": is_global, "partialFilterExpression": decode(selector)}
     return Index(0, name, GUARD_FIELDS, options, is_ready=False)

@@ -183,7 +183,7 @@ class Collection(NamedTuple):
     - `cleared_at`: the value of `next_index` when all indexes were last dropped at once.
     - `renames`: the records of the fields that writing or migrated models have renamed.
     - `text_readers`: the migrated models that read a text in `_id` or a unique index as another type.
-    - `has_text`: for their paths, whether a document may have text there. It is empty while `is_in_one_shard`.
+    - `has_text`: whether a document may have text at a path; see `writing.text_marks`. An absent path can have text.
     """
 
     namespace: Namespace
@@ -224,6 +224,11 @@ class Collection(NamedTuple):
     def root_marks(self) -> list[bytes]:
         """The keys of the rows HAS_ROOT. A client reads them before it uses the roots or cuts a bucket (rule 65)."""
         return [prefix + HAS_ROOT for prefix in self.prefixes]
+
+    @property
+    def may_have_text_id(self) -> bool:
+        """Whether the `_id` of a document can be a text, as long as this state is current."""
+        return self.has_text.get("_id", True)
 
     def with_roots(self) -> "Collection":
         """Return the same collection with a root for each bucket."""
@@ -392,7 +397,7 @@ def encode_indexes(collection: Collection) -> bytes:
 
 def _with_model_records(collection: Collection) -> bytes:
     """Encode the validator with the records of models. Release 0.6.0 copies it, but drops unknown fields of the row."""
-    if not (collection.renames or collection.text_readers):
+    if not (collection.renames or collection.text_readers or collection.has_text):
         return collection.validation
     records = [sorted(collection.renames), sorted(collection.text_readers), sorted(collection.has_text.items())]
     return encode({"models": records, **(decode(collection.validation) if collection.validation else _NO_VALIDATION)})

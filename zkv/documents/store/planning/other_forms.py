@@ -298,16 +298,25 @@ def named_ids(spec: Spec) -> Iterator[Any]:
             yield from _points(intervals({name: condition}).get(name))
 
 
-def with_defaults_in_order(plan: Plan, guards: Sequence[Guard], deviation: Deviation) -> Plan | None:
+def values_of_missing(form: Form, deviation: Deviation) -> Sequence[Any] | None:
+    """Return the index values that all documents with this deviation show in place of a missing field, if known."""
+    if deviation.cause is Cause.DEFAULT:
+        return deviation.values
+    is_of_factory = deviation.cause is Cause.NAME and not deviation.values
+    return form.index_values_of_missing(deviation.path) if is_of_factory else None
+
+
+def with_defaults_in_order(form: Form, plan: Plan, guards: Sequence[Guard], deviation: Deviation) -> Plan | None:
     """Make a sorted plan merge the entries of a missing field at the place of its default, or return None."""
-    if deviation.cause is not Cause.DEFAULT or deviation.has_nulls or len(deviation.values) > 1 or not plan.scans:
+    values = values_of_missing(form, deviation)
+    if not values or deviation.has_nulls or len(values) > 1 or not plan.scans:
         return None
     scans: list[Scan] = []
     for scan in plan.scans:
         nulls = [one for one in guards if one.deviation == deviation and one.by == scan.by]
         if not nulls or scan.by.is_multikey or scan.skipped_fields or scan.replaced is not None:
             return None
-        default = encode_key(deviation.values[0], descending=dict(scan.by.fields)[deviation.path])
+        default = encode_key(values[0], descending=dict(scan.by.fields)[deviation.path])
         rest = scan.ranges
         for _, _, low, high in nulls:
             replaced = low, low[: -len(encode_key(None))] + default

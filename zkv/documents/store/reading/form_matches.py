@@ -8,11 +8,11 @@ from zkv.core.client.scan import ScanPage
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query.used_paths import sort_paths
-from zkv.documents.store.catalogue.forms import Cause, Deviation, Form, encoded_other_ids, required_id
+from zkv.documents.store.catalogue.forms import Cause, Deviation, Form, WantedGuard, encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, decode
-from zkv.documents.store.layout.collection import Collection, Index, Namespace
+from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import DOCUMENT
 from zkv.documents.store.layout.page_decoding import decoded_page, exact_page
 from zkv.documents.store.layout.requests import Steps
@@ -21,6 +21,7 @@ from zkv.documents.store.planning.other_forms import (
     Risks,
     named_ids,
     safe_from_rewrites,
+    values_of_missing,
     widened,
     with_defaults_in_order,
 )
@@ -145,7 +146,7 @@ class FormMatches(Matches):
             plan = plan._replace(is_exact=False, needs_filter=True)
             for one in self._present:
                 if plan.is_sorted and one.path in query.sort:
-                    plan = with_defaults_in_order(plan, risks.guards, one) or plan._replace(is_sorted=False)
+                    plan = with_defaults_in_order(self._form, plan, risks.guards, one) or plan._replace(is_sorted=False)
             is_one_batch = plan.reader is not None and 0 < query.limit <= limits.FIRST_PAGE_ROWS
             if not (query.sort and plan.is_sorted) and not is_one_batch and not self._state.is_at_one_moment:
                 plan = safe_from_rewrites(plan, self._present)
@@ -188,7 +189,7 @@ class FormMatches(Matches):
         for one in risks:
             if one.lacking:
                 self._planned_for = None
-                raise NeedsOtherPlan(self._make_up_for(collection, one, *one.lacking[0]))
+                raise NeedsOtherPlan(self._make_up_for(collection, one))
             if one.guards:
                 ranges += self._ranges_of(collection, one)
         if not ranges:
@@ -208,23 +209,30 @@ class FormMatches(Matches):
             return not is_checked
         return bool(self._query.sort) or not (is_checked or self._found)
 
-    def _make_up_for(self, collection: Collection, risks: Risks, deviation: Deviation, index: Index) -> Steps[None]:
-        """Build a guard index, or else assume its deviation."""
-        state, form, key = self._state, self._form, (collection.id, index.name)
-        if key not in form.unbuildable:
-            if state.is_at_one_moment:
-                form.postponed[key] = state.known_declarations(collection).postponed[key] = index
-            elif (yield from state.build_guard_index(state, self._namespace, index)):
-                return
-            else:
-                form.unbuildable.add(key)
-        yield from self._allow_for(collection, [risks], [deviation])
+    def _make_up_for(self, collection: Collection, risks: Risks) -> Steps[None]:
+        """Build the guard indexes that a plan lacks, or else assume the deviation of the first."""
+        state, form = self._state, self._form
+        wanted = {
+            (collection.id, index.name): WantedGuard(index, deviation.path)
+            for deviation, index in risks.lacking
+            if (collection.id, index.name) not in form.unbuildable and values_of_missing(form, deviation) != []
+        }
+        if state.is_at_one_moment:
+            form.postponed |= wanted
+            state.known_declarations(collection).postponed.update(wanted)
+        elif wanted:
+            if not (yield from state.build_guard_index(state, self._namespace, form, list(wanted.values()))):
+                form.unbuildable.update(wanted)
+            return
+        yield from self._allow_for(collection, [risks], [risks.lacking[0][0]])
 
     def _allow_for(self, collection: Collection, risks: Sequence[Risks], found: list[Deviation]) -> Steps[None]:
         """Make the next plans allow for these deviations. Raises DocumentError if a search would miss a document."""
         for deviation in found:
             search = next((one for one in risks if deviation.path in one.searched), None)
-            if search is not None:
+            if values_of_missing(self._form, deviation) == []:  # the caller sees the field as missing too
+                self._absent = [*self._absent, deviation]
+            elif search is not None:
                 yield from self._require_no_miss(collection, search, deviation)
                 self._absent = [*self._absent, deviation]
             elif deviation.cause is Cause.SPELLING:
@@ -341,4 +349,4 @@ class FormMatches(Matches):
         lens, documents = self._form.lens(paths, True), list(decoded_page(page, paths))
         key = self._query._replace(form=None).compile_sort()
         assert key is not None
-        return map(key, each(documents) if lens.passes(documents) else map(lens.shown, decoded_page(page, None)))
+        return map(key, each(documents) if lens.passes(documents) else map(lens.as_read, decoded_page(page, None)))

@@ -44,7 +44,7 @@ class IdCursor:
         self._state = state
         self._namespace = namespace
         self._encoded_id = encoded_id
-        self._other_ids = encoded_other_ids(state.form, query.filter) if state.form else []
+        self._other_ids: list[bytes] = []
         self._rest: FindCursor | None = None  # of the documents that match, if there can be several
 
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
@@ -75,12 +75,14 @@ class IdCursor:
             cursor = FindCursor(Matches(self._state, self._namespace, query), self._project)
             self._rest = None if is_unique else cursor
             return (yield from cursor.next_batch(count, byte_limit))
+        if (form := self._state.form) is not None and opened.collection.may_have_text_id:
+            self._other_ids = encoded_other_ids(form, self._query.filter)
         found = yield from (self._read_placed(opened) if opened.collection.placement else self._read_row(opened))
-        if not found and (form := self._state.form) is not None:
+        if not found and form is not None:
             if form.ids_need_plan:
                 cursor = FindCursor(matches_of(self._state, self._namespace, self._query), self._project)
                 return (yield from cursor.next_batch(count, byte_limit))
-            if form.reads_text_ids:
+            if form.reads_text_ids and opened.collection.may_have_text_id:
                 ids = [required_id(self._query.filter)]
                 found = self._limited((yield from with_text_id(form, opened.collection, ids, self._state.run_all)))
         if self._project is None or not found:

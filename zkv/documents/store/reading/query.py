@@ -79,4 +79,4 @@ class Query(NamedTuple):
 
 def _key_in_form(form: Form, paths: frozenset[str], key: SortKey, document: Mapping[str, Any]) -> Any:
     lens = form.lens(paths, True)
-    return key(document if lens.passes((document,)) else lens.shown(document))
+    return key(document if lens.passes((document,)) else lens.as_read(document))

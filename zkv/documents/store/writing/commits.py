@@ -21,6 +21,7 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge, WriteConflict
 from zkv.documents.store.capped.options import Cap, cap_of, refuse_in_transaction
 from zkv.documents.store.catalogue.catalogue import check, is_current
+from zkv.documents.store.catalogue.forms import first_marks
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.changes.transaction_steps import commit_number
 from zkv.documents.store.layout import limits, requests
@@ -153,7 +154,8 @@ def until_done(
     try:
         for _ in attempts():
             if creates:
-                collection: Collection | None = yield from state.catalogue.find_or_create(namespace)
+                marks = None if state.form is None else first_marks(state.form)
+                collection: Collection | None = yield from state.catalogue.find_or_create(namespace, marks)
             else:
                 collection = yield from state.catalogue.find_to_write(namespace)
             if collection is not None and retry is not None and not retry.knows_former(collection):

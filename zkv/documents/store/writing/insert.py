@@ -18,6 +18,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import FAILURES, DocumentError, after_writes
 from zkv.documents.meter import tick
 from zkv.documents.scalars.empty_timestamps import with_timestamps
+from zkv.documents.store.catalogue.forms import first_marks
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.validators import WriteCheck
 from zkv.documents.store.catalogue.view import IsView
@@ -67,7 +68,7 @@ def insert(
     write = RetryableWrite(state.sessions, retry) if retry is not None else None
     while True:
         try:
-            collection = yield from state.catalogue.find_or_create(namespace)
+            collection = yield from state.catalogue.find_or_create(namespace, first_marks(state.form))
             with suppress(_OtherBuckets):
                 return (yield from _insert(state, collection, documents, write, ordered=ordered))
         except IsView:

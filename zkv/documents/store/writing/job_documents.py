@@ -65,7 +65,8 @@ class DocumentsById:
             self._state.recent.take_bucket(self._collection.id, job.target)
         guesses = None if bucket is None else {job.target: bucket}
         opened, query = OpenCollection(self._collection), job.modification.query
-        others = encoded_other_ids(query.form, query.filter) if query.form else []
+        may_be_text = self._collection.may_have_text_id
+        others = encoded_other_ids(query.form, query.filter) if query.form and may_be_text else []
         at_once: list[bytes] = []
         if others:
             key = document_key(self._collection, 0, job.target)  # a collection in one shard has only this bucket
@@ -79,7 +80,7 @@ class DocumentsById:
     @property
     def needs_plan(self) -> bool:
         """Whether a job for which `run` has returned None after `read` needs a query in place of `search`."""
-        form = self._reader and self._reader.form
+        form = self._reader.form if self._reader else None
         return form is not None and form.ids_need_plan
 
     def search(self, job: Job) -> Steps[None]:
@@ -103,7 +104,7 @@ class DocumentsById:
             if not self._has_read_for(job) or (self._others and self._changes):
                 return None
             found = next((one for one in self._others if is_match(one, matches)), None)
-            if found is None and not self._has_searched:
+            if found is None and not self._has_searched and collection.may_have_text_id:
                 return None
             stored = stored or next(iter(self._others), None)
         effect = job.effect_on(self._state, found, matches)

@@ -5,8 +5,7 @@ Each commit requires the version of the index row, which has `Collection.text_re
 - A migration stores a model's `TextReader`. Every later model that writes text there knows of it. No write does that,
   because a new index row fails open transactions, and because the text can belong to an unrelated model.
 - A path is marked as free of text only in a commit that finds none. Every writer changes the mark before it stores one.
-
-Release 0.6.0 ignores the marks when it writes a document, and drops them in a `collMod`.
+- A collection that such a model creates begins with the mark for `_id`. With it, a miss by id needs no search.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -45,7 +44,7 @@ def with_readers(
 ) -> Steps[tuple[Collection, list[CheckRange]]]:
     """Return the collection with the marks of these readers, and the conditions under which they are true."""
     has_text, conditions = dict(collection.has_text), []
-    for path in () if collection.is_in_one_shard else sorted({one.path for one in readers}):
+    for path in sorted({one.path for one in readers if one.path == "_id" or not collection.is_in_one_shard}):
         search = TextSearch(text_prefixes(collection, path), _nothing, _nothing)
         pages = [page for one in (yield from run_searches(collection, [search], state.run_all)) for page in one.pages]
         has_text[path] = not search.prefixes or any(page.rows for page in pages)

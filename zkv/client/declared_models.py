@@ -1,0 +1,72 @@
+"""The models that an app has declared for each collection. `models.kinds` says what follows from them."""
+
+import re
+import sys
+from collections.abc import Hashable
+from typing import Any, NamedTuple, Protocol
+from weakref import WeakKeyDictionary
+
+
+class DeclaredModel(NamedTuple):
+    """A model, and the option `times` of its collection."""
+
+    model: Any
+    times: Any
+
+
+class _Handle(Protocol):
+    def learn(self, declared: tuple[DeclaredModel, ...]) -> None: ...
+
+
+class CollectionModels:
+    """The models of one collection. Each counts for good, so no result depends on when a handle is collected."""
+
+    def __init__(self) -> None:
+        self._declared: dict[Any, DeclaredModel] = {}
+        self._handles: WeakKeyDictionary[_Handle, None] = WeakKeyDictionary()
+
+    def add(self, new: DeclaredModel, handle: _Handle) -> None:
+        """Register a handle, and tell it the models. If its model is new, tell the other handles too."""
+        told = [handle]
+        self._handles[handle] = None
+        if new.model not in self._declared:
+            for old in [one for one in list(self._declared) if _replaces(new.model, one)]:
+                self._declared.pop(old, None)
+            self._declared[new.model] = new
+            told = [one for reference in self._handles.keyrefs() if (one := reference()) is not None]
+        declared: tuple[DeclaredModel, ...] = ()
+        while declared != tuple(self._declared.values()):  # another thread can add a model meanwhile
+            declared = tuple(self._declared.values())
+            for one in told:
+                one.learn(declared)
+
+
+class DeclaredModels:
+    """The models that the apps and databases of one client have declared. The two forms of an app share them."""
+
+    def __init__(self) -> None:
+        self._by_collection: dict[Hashable, CollectionModels] = {}
+
+    def of(self, collection: Hashable) -> CollectionModels:
+        """Return those of the collection with this full name."""
+        return self._by_collection.get(collection) or self._by_collection.setdefault(collection, CollectionModels())
+
+
+def models_of(client: object) -> DeclaredModels:
+    """Return the declared models of a client."""
+    models: DeclaredModels = vars(client).setdefault("_models", DeclaredModels())
+    return models
+
+
+def _replaces(new: Any, old: Any) -> bool:
+    """Whether a class has taken the name of another, as in a notebook, or repeats it, as in a function."""
+    if (new.__module__, new.__qualname__) != (old.__module__, old.__qualname__):
+        return False
+    return getattr(sys.modules.get(new.__module__), new.__qualname__, None) is new or _text(new) == _text(old)
+
+
+def _text(model: Any) -> str:
+    """Describe the fields of a class, without the addresses of its functions."""
+    defaults = [getattr(model, name, None) for name in ("__pydantic_fields__", "__dataclass_fields__")]
+    defaults += [getattr(model, "__struct_defaults__", ()), getattr(getattr(model, "__struct_config__", 0), "tag", 0)]
+    return re.sub(" at 0x[0-9a-f]+", "", repr([defaults, *(vars(one).get("__annotations__") for one in model.__mro__)]))

@@ -1,0 +1,139 @@
+"""Asks the library that builds a model what a read can make of a stored field. This runs no code of the user.
+
+pydantic describes each model by a core schema, which has all its validators and options, however they were declared.
+"""
+
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
+from decimal import Decimal
+from functools import cached_property, lru_cache
+from importlib import import_module
+from typing import Any, Final, TypeAlias
+from uuid import UUID
+
+from bson import ObjectId
+
+from zkv.documents.values.order import BINARY, BOOLEAN, DATE, NUMBER, OBJECT, OBJECT_ID, STRING
+
+Schema: TypeAlias = Mapping[str, Any]
+SAMPLES: Final[dict[int, tuple[Any, ...]]] = {  # by the rank of a BSON type, what a read passes to the library
+    NUMBER: (1, 1.5, Decimal(1)),
+    STRING: ("1",),
+    OBJECT: ({},),
+    BINARY: (b"1", UUID(int=1)),
+    OBJECT_ID: (ObjectId(bytes(12)),),
+    BOOLEAN: (True,),
+    DATE: (datetime(2000, 1, 1, tzinfo=UTC),),
+}
+_NOT_OF_READS: Final = frozenset(
+    ("metadata", "serialization", "computed_fields", "json_schema", "json_schema_input_schema", "keys_schema"),
+) | {"default", "config", "function", "members", "expected", "custom_error_context"}
+
+
+class ModelSchema:
+    """The core schema of a pydantic model or dataclass."""
+
+    def __init__(self, kind: Any) -> None:
+        node = dict(kind.__pydantic_core_schema__)
+        self._definitions = {one["ref"]: one for one in node.get("definitions", ())}
+        self.config: dict[str, Any] = {}
+        self.converts = False  # users' code gets the whole stored object
+        while not (node["type"] in ("model-fields", "dataclass-args") or node.get("root_model")):
+            self.config = node.get("config", self.config)
+            self.converts = self.converts or _converts(node) or bool(node.get("custom_init"))
+            inner = next(self._parts(node), None)
+            if inner is None:  # the model has a schema of its own
+                self.converts = True
+                break
+            node = dict(inner)
+        fields = node.get("fields", {})
+        self._fields = fields if isinstance(fields, dict) else {one["name"]: one for one in fields}
+
+    def field(self, name: str) -> "FieldSchema":
+        """Return the part for the field with this name in Python."""
+        found = self._fields.get(name)
+        return FieldSchema(list(self._within(found, set())) if found else [], self.config)
+
+    def _within(self, node: Schema, seen: set[int]) -> Iterator[tuple[Schema, bool]]:
+        """Yield each node, and whether it has no parts. A nested model of pydantic answers for itself."""
+        if id(node) in seen or (node["type"] in ("model", "dataclass") and _has_own_fields(node)):
+            return
+        seen.add(id(node))
+        parts = list(self._parts(node))
+        yield node, not parts
+        for part in parts:
+            yield from self._within(part, seen)
+
+    def _parts(self, node: Schema) -> Iterator[Schema]:
+        if node["type"] == "definition-ref":
+            yield self._definitions[node["schema_ref"]]
+        else:
+            yield from _nodes_in([one for name, one in node.items() if name not in (*_NOT_OF_READS, "definitions")])
+
+
+schema_of: Final = lru_cache(1_024)(ModelSchema)
+
+
+class FieldSchema:
+    """What pydantic does with one field."""
+
+    def __init__(self, nodes: list[tuple[Schema, bool]], config: dict[str, Any]) -> None:
+        self._leaves = [node for node, is_leaf in nodes if is_leaf]
+        self._config = config
+        self.converts = any(_converts(node) for node, _ in nodes)
+        defaults = [node for node, _ in nodes[:2] if node["type"] == "default"]
+        self.validates_default = any(one.get("validate_default", config.get("validate_default")) for one in defaults)
+
+    @cached_property
+    def accepted_ranks(self) -> frozenset[int]:
+        """The BSON types that pydantic does not refuse as such, at any depth of the field."""
+        if self.converts or any(one["type"] == "function-plain" for one in self._leaves):
+            return frozenset(SAMPLES)
+        core = import_module("pydantic_core")
+        validators = [core.SchemaValidator(one, self._config) for leaf in self._leaves for one in _by_class(leaf)]
+        return frozenset(rank for rank in SAMPLES for one in validators if _may_accept(one, rank))
+
+
+def _may_accept(validator: Any, rank: int) -> bool:
+    for sample in SAMPLES[rank]:
+        try:
+            validator.validate_python(sample, strict=False)
+        except import_module("pydantic_core").ValidationError as error:
+            if error.errors()[0]["type"].endswith(("_type", "is_instance_of", "none_required")):
+                continue
+        return True
+    return False
+
+
+def _by_class(leaf: Schema) -> list[Schema]:
+    """An enum or a literal refuses most values, so a sample says nothing. Ask for the classes of its values."""
+    if leaf["type"] not in ("enum", "literal"):
+        return [leaf]
+    values = [getattr(one, "value", one) for one in leaf.get("members", leaf.get("expected", ()))]
+    return [{"type": kind.__name__} for kind in (str, int, float, bool) if kind in map(type, values)]
+
+
+def _converts(node: Schema) -> bool:
+    """Whether this node can make any value of any input."""
+    if node["type"] in ("function-before", "function-wrap", "function-plain"):
+        return not _is_of(node["function"]["function"], "pydantic")
+    if node["type"] == "enum":
+        return not _is_of(node["cls"]._missing_, "enum")
+    return bool(node["type"] == "json" or node.get("on_error", "raise") != "raise")
+
+
+def _is_of(function: Any, package: str) -> bool:
+    module = getattr(getattr(function, "func", function), "__module__", None) or ""
+    return module.partition(".")[0] == package and not module.endswith("_v1")  # that wraps a user's `@validator`
+
+
+def _has_own_fields(node: Schema) -> bool:
+    return hasattr(node["cls"], "__pydantic_fields__") and not node.get("root_model")
+
+
+def _nodes_in(value: Any) -> Iterator[Schema]:
+    if isinstance(value, Mapping) and isinstance(value.get("type"), str):
+        yield value
+    elif isinstance(value, Mapping | list | tuple):
+        for one in value.values() if isinstance(value, Mapping) else value:
+            yield from _nodes_in(one)

@@ -107,6 +107,7 @@ nav:
       - reference/mongodb-commands.md
       - reference/http-routes.md
       - reference/compatibility.md
+      - reference/special-cases.md
       - reference/limits.md
       - reference/metrics.md
   - Internals:

@@ -38,6 +38,7 @@ from zkv.client.models.shapes import (
 from zkv.client.models.text_forms import is_stored_as_text
 from zkv.core.client.codec_diagnosis import changed_part
 from zkv.documents.store.layout.bson_codec import decode, encode
+from zkv.documents.values.decimals import as_decimal, as_decimal128
 from zkv.documents.values.order import sort_key
 
 Times: TypeAlias = Literal["exact", "utc", "naive"]
@@ -115,7 +116,7 @@ class Values:
                 return stored.date()
             return stored if self.times == "naive" else stored.replace(tzinfo=UTC)
         if isinstance(stored, Decimal128):
-            return stored if shape.allows(Decimal128) else stored.to_decimal()
+            return stored if shape.allows(Decimal128) else as_decimal(stored)
         if isinstance(stored, Binary) and stored.subtype == UUID_SUBTYPE and not shape.allows(Binary):
             return stored.as_uuid()
         if shape.only is timedelta and isinstance(stored, int | float):
@@ -294,7 +295,7 @@ def _store_scalar(value: Any, place: str) -> Any:
         return value
     if isinstance(value, Decimal):
         try:
-            return Decimal128(value)
+            return as_decimal128(value)
         except DecimalException:
             what = f"{place} does not fit a Decimal128, which has 34 digits"
             raise Refused(what, "round it with `quantize`, or make the field a str") from None

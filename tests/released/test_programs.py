@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import zkv
-from tests.cluster.released_cluster import LAST_RELEASE, extract_release
+from tests.cluster.released_cluster import LAST_RELEASE, RELEASES, extract_release
 from tests.released.programs.comparison import Comparison, Outcome, compare, complaints, read_entries
 from tests.released.programs.runner import select
 
@@ -31,6 +31,13 @@ def require_explained(comparisons: dict[str, Comparison], file: str) -> None:
 def test_each_difference_from_the_last_release_has_a_reason(tmp_path: Path) -> None:
     released = extract_release(LAST_RELEASE, tmp_path / "code")
     require_explained(compare(released, TODAY, select(), tmp_path), "last_release.toml")
+
+
+@pytest.mark.cluster
+@pytest.mark.release
+def test_as_stored_gives_the_results_of_0_6_0(tmp_path: Path) -> None:
+    released = extract_release(RELEASES["0.6.0"], tmp_path / "code")
+    require_explained(compare(released, TODAY, select("typed"), tmp_path, as_stored=True), "as_stored.toml")
 
 
 @pytest.mark.parametrize(

@@ -106,6 +106,8 @@ ONLY_IN_FULL_SUITE = frozenset(
         # These take minutes. `tests/released/test_usage.py` guards the same promise.
         "tests/released/test_last_manual.py::test_guides_run",
         "tests/released/test_last_manual.py::test_shop_passes_its_tests",
+        # The other test of this file runs the same programs without the option.
+        "tests/released/test_programs.py::test_as_stored_gives_the_results_of_0_6_0",
         # Each of these takes up to a minute. Other tests of the same file guard its promise.
         "tests/released/test_release.py::test_redis_collections_of_format_3_become_trees_that_a_backup_restores",
         "tests/cluster/test_upgrade_of_rows.py::test_new_and_old_gateways_share_large_documents_with_old_and_new_nodes",

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.backup.s3_mock import MockS3, mock_s3  # noqa: F401
-from tests.backup.saved import saved
+from tests.backup.saved import first_segment, saved
 from tests.backup.seaweedfs import s3, s3_server  # noqa: F401
 from zkv.backup import s3_listing
 from zkv.backup.locations import open_location
@@ -30,7 +30,7 @@ def test_backups_are_listed_and_pruned_beside_a_foreign_object(
     root: str,
     foreign: str,
 ) -> None:
-    files = {OLD: saved(), NEW: saved(), POINTS[0].file: b"1", POINTS[1].file: b"1", foreign: b""}
+    files = {OLD: saved(), NEW: saved(), foreign: b""} | {point.file: first_segment(point) for point in POINTS}
     mock_s3.objects = {root + name: content for name, content in files.items()}
     location = open_location(f"s3://bucket/{root}")
     assert [(backup.name, backup.size) for backup in backups_in(location)] == [(OLD, len(saved())), (NEW, len(saved()))]

@@ -8,13 +8,13 @@ import pytest
 
 from tests.backup.s3_mock import mock_s3  # noqa: F401
 from tests.backup.saved import KEY, OTHER_KEY, TABLES
-from zkv.backup.archives import open_archive
 from zkv.backup.format import ArchivedRow, Header, Rows
 from zkv.backup.locations import open_location
 from zkv.backup.names import backup_name, backups_in, log_prefix
 from zkv.backup.owners import duties
 from zkv.backup.owners.inventory import Inventory
 from zkv.backup.owners.marks import Label, write_mark
+from zkv.backup.restorable import Choice
 from zkv.backup.retention import Policy, prune
 from zkv.backup.saving import write_archive
 from zkv.backup.stores import Directory
@@ -57,12 +57,11 @@ class Place:
 
     def restore(self):
         self.notes = []
-        with open_archive(self.location.address(), self.location.keys) as archive:
-            try:
-                duties.check_choice(self.location, archive, self.names()[-1], None, self.notes.append)
-            except InvalidRequest:
-                return "refused"
-        return "noted" if self.notes else "silent"
+        try:
+            with Choice(self.location, None).backup(self.notes.append):
+                return "noted" if self.notes else "silent"
+        except InvalidRequest:
+            return "refused"
 
 
 @pytest.fixture
@@ -135,9 +134,9 @@ def test_job_tells_of_backups_that_pile_up_if_its_cluster_is_recreated_each_day(
 def test_refusal_does_not_recommend_the_oldest_of_several_clusters(place):
     place.unlabelled(REAL)
     place.unlabelled(RESTORED)
-    name = place.job(NEW, {})
-    with open_archive(place.location.address(), ()) as archive, pytest.raises(InvalidRequest) as raised:
-        duties.check_choice(place.location, archive, name, None, place.notes.append)
+    place.job(NEW, {})
+    with pytest.raises(InvalidRequest) as raised, Choice(place.location, None).backup(place.notes.append):
+        pass
     assert "--cluster ID" in raised.value.advice
 
 

@@ -5,18 +5,18 @@ from pathlib import Path
 import pytest
 
 from tests.backup.saved import CREATED_S, KEY, saved
-from zkv.backup.archives import open_archive
 from zkv.backup.encryption import Keys
 from zkv.backup.locations import open_location
 from zkv.backup.names import backup_name
 from zkv.backup.retention import Policy, prune
+from zkv.cli.backups.sources import Source
 from zkv.errors import InvalidRequest
 
 OWN, LATER = backup_name(CREATED_S), backup_name(CREATED_S + 1)
 
 
 def created_s(source: Path, keys: Keys) -> int:
-    with open_archive(str(source), keys) as archive:
+    with Source(str(source), keys, None).opened(None) as archive:
         return archive.read()[0].created_s
 
 

@@ -9,9 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.backup.saved import KEY, OTHER_KEY, saved
+from tests.backup.saved import KEY, OTHER_KEY, first_segment, saved
 from zkv.backup.locations import open_location
 from zkv.backup.names import Backup, backup_name, log_prefix
+from zkv.backup.owners.marks import Label, write_mark
 from zkv.backup.points.timeline import NO_PARENT, PointName
 from zkv.backup.retention import Policy, expired, prune
 from zkv.cli.main import run
@@ -48,8 +49,22 @@ def test_log_that_reaches_into_the_kept_time_stays_beside_a_later_short_one(tmp_
     """A second writer has begun a log, and was stopped."""
     names = [backup_name(day * DAY_S, writer="0000000a") for day in (0, 1, 2, 4)]
     for name, day in zip(names, (1, 4, 2, 5), strict=True):
-        fill(tmp_path, {name: saved(), PointName(day * DAY_S * 1_000, name, "0" * 16, NO_PARENT, 5_000).file: b"x"})
+        point = PointName(day * DAY_S * 1_000, name, "0" * 16, NO_PARENT, 5_000)
+        fill(tmp_path, {name: saved(), point.file: first_segment(point)})
     assert prune(open_location(str(tmp_path)), Policy(keep_for_s=2 * DAY_S), 5 * DAY_S).deleted == names[:1]
+
+
+@pytest.mark.parametrize("has_daily_backup", [False, True])
+def test_last_intact_log_stays_beside_a_later_shortened_one(tmp_path: Path, has_daily_backup: bool) -> None:
+    names = [backup_name(day * DAY_S, writer="0000000a") for day in range(3)]
+    for day, name in enumerate(names):
+        point = PointName(day * DAY_S * 1_000 + 1, name, "0" * 16, NO_PARENT, 5_000)
+        fill(tmp_path, {name: saved(), point.file: first_segment(point)[: -1 if day == 2 else None]})
+    fill(tmp_path, {backup_name(3 * DAY_S): saved()} if has_daily_backup else {})
+    write_mark(open_location(str(tmp_path)), Label(backup_name(3 * DAY_S), "1"))
+    write_mark(open_location(str(tmp_path)), Label(names[2], "1"))
+    pruned = prune(open_location(str(tmp_path)), Policy(keep=1), 9 * DAY_S)
+    assert (pruned.deleted, list(pruned.refused)) == (names[:1], names[2:])
 
 
 def test_damaged_backups_do_not_count_and_other_files_stay(tmp_path: Path) -> None:

@@ -22,6 +22,11 @@ from tests.released.clients import command, connected
 from tests.released.stored import AFTER_THE_CURSOR, describe, redis_keys
 from tests.released.stored_app import TUNED, shown
 from tests.released.surface import missing, surface
+from zkv.backup.locations import open_location
+from zkv.backup.points.chain_watch import ChainWatch
+from zkv.backup.points.stored import timeline_of
+from zkv.cli.main import run
+from zkv.errors import InvalidRequest
 from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
 
@@ -123,6 +128,19 @@ def test_backup_of_a_release_is_restored_whole(
         command(cluster, "restore", *arguments)
         with connected(cluster) as clients:
             assert describe(cluster, clients, data_format) == expected["found"]
+
+
+@pytest.mark.parametrize("data_format", [4, 5, 6, 7])
+def test_chain_of_a_release_is_verified_and_can_be_continued(tmp_path: Path, data_format: int) -> None:
+    extract(ARCHIVES[data_format], tmp_path)
+    location = open_location(str(tmp_path / "points"))
+    assert run(["backups", "verify", location.address()]) == 0
+    latest = timeline_of(location).choose(None)
+    ChainWatch(location).check(latest, saves_total=False)
+    full = tmp_path / "points" / latest.base
+    full.write_bytes(full.read_bytes()[:-1])
+    with pytest.raises(InvalidRequest, match="lacks its last piece"):
+        ChainWatch(location).check(latest, saves_total=False)
 
 
 def require_stored_events(mongo: MongoClient, stream: dict[str, Any]) -> None:

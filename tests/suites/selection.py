@@ -112,6 +112,13 @@ ONLY_IN_FULL_SUITE = frozenset(
         "tests/released/test_release.py::test_redis_collections_of_format_3_become_trees_that_a_backup_restores",
         "tests/cluster/test_upgrade_of_rows.py::test_new_and_old_gateways_share_large_documents_with_old_and_new_nodes",
         "tests/cluster/test_upgrade_of_drops.py::test_drop_after_the_upgrade_keeps_a_commit_whose_leader_was_killed",
+        # Each of these takes up to 20 seconds. The cases for a directory with one cluster guard the same rule.
+        *(
+            f"tests/cluster/test_lost_backup_files.py::{test}[{case}]"
+            for test in ("test_verify_passes_exactly_if_restore_does", "test_next_point_after_a_start_can_be_restored")
+            for case in ("directory-two clusters", "encrypted in S3-one cluster", "encrypted in S3-two clusters")
+        ),
+        "tests/cluster/test_lost_backup_files.py::test_prune_keeps_a_chain_that_can_be_restored[encrypted in S3]",
         # These guard costs, and no promise about data.
         *(
             f"tests/growth/test_growth.py::test_no_count_grows_without_a_reason[{sizes}]"

@@ -10,7 +10,7 @@ from typing import BinaryIO, Protocol
 
 from zkv.backup.encryption import Keys, decrypting
 from zkv.backup.format import Content, Header, NeedsRows, PieceSize, read_archive, skim_archive
-from zkv.backup.locations import Location, locate
+from zkv.backup.locations import Location
 from zkv.backup.names import backups_in, named
 from zkv.backup.points.timeline import shown_time
 from zkv.errors import InvalidRequest
@@ -70,17 +70,6 @@ class FileArchive:
 
 
 @contextmanager
-def open_archive(source: str, keys: Keys, ignored: Container[str] = ()) -> Iterator[Archive]:
-    """Open the backup at a path or URL. If `source` is a location, open its newest backup of all tables.
-
-    Raises FileNotFoundError if there is no such backup besides the `ignored` ones. `keys` decrypt it when it is read.
-    """
-    location, name = locate(source, keys)
-    with stored_archive(location, name or _newest(location, ignored), check_time=not name) as archive:
-        yield archive
-
-
-@contextmanager
 def stored_archive(location: Location, name: str, *, check_time: bool = True) -> Iterator[Archive]:
     """Open the backup with this name in a location.
 
@@ -126,7 +115,8 @@ def streamed_archive(name: str, file: BinaryIO, keys: Keys, named_s: int = 0) ->
         yield FileArchive(name, copy, keys, named_s)
 
 
-def _newest(location: Location, ignored: Container[str]) -> str:
+def newest_backup(location: Location, ignored: Container[str]) -> str:
+    """Return the name of the newest backup of all tables that is not `ignored`. Raises FileNotFoundError."""
     names = [backup.name for backup in backups_in(location) if not backup.series and backup.name not in ignored]
     if not names:
         what = "no backup of all tables is there; `zkv backups list` shows the names of others"

@@ -95,16 +95,29 @@ def decrypting(file: BinaryIO, keys: Keys) -> BinaryIO:
     This call and each read raise InvalidRequest for a missing or wrong key, or a damaged file. With a key, an
     unencrypted file is refused too: otherwise, write access to the storage would suffice to forge a backup.
     """
+    _check_magic(file, keys)
+    if not keys:
+        file.seek(0)
+        return file
+    return io.BufferedReader(_Decrypter(file, _cipher_of(file, keys)))
+
+
+def check_last_chunk(file: BinaryIO, keys: Keys) -> None:
+    """Raise InvalidRequest unless one of the keys authenticates the end of a seekable file. No other chunk is read."""
+    _check_magic(file, keys)
+    cipher, start, sealed_bytes = _cipher_of(file, keys), file.tell(), CHUNK_BYTES + _TAG_BYTES
+    chunks = (file.seek(0, os.SEEK_END) - start) // sealed_bytes
+    file.seek(start + chunks * sealed_bytes)
+    _Decrypter(file, cipher, chunks).readall()
+
+
+def _check_magic(file: BinaryIO, keys: Keys) -> None:
     has_magic = is_encrypted(file)
     if has_magic and not keys:
         raise InvalidRequest("the backup is encrypted", advice=f"give its key by --encryption-key or {KEY_VARIABLE}")
     if keys and not has_magic:
         what = "the file is not an encrypted backup, so the key cannot authenticate it"
         raise InvalidRequest(what, advice="if it was saved without a key, give none")
-    if not keys:
-        file.seek(0)
-        return file
-    return io.BufferedReader(_Decrypter(file, _cipher_of(file, keys)))
 
 
 def _cipher_of(file: BinaryIO, keys: Keys) -> "AESGCM":
@@ -161,11 +174,11 @@ class _Encrypter(io.RawIOBase):
 
 
 class _Decrypter(io.RawIOBase):
-    def __init__(self, file: BinaryIO, cipher: "AESGCM") -> None:
+    def __init__(self, file: BinaryIO, cipher: "AESGCM", skipped_chunks: int = 0) -> None:
         self._file = file
         self._cipher = cipher
         self._unread = memoryview(b"")
-        self._chunks = 0
+        self._chunks = skipped_chunks
         self._has_ended = False
 
     def readable(self) -> bool:

@@ -11,10 +11,12 @@ backup then need not decompress the rows. The tuned settings can follow _HAS_SIZ
 Older releases ignore what follows a compressed message.
 """
 
+import os
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from importlib import import_module
 from importlib.util import find_spec
 from struct import Struct
@@ -42,6 +44,7 @@ _THREADS: Final = 2  # that compress; more would wait for the thread that reads 
 _WAITING_MAX: Final = 2 * _THREADS  # pieces in memory
 _FIELD_BYTES: Final = 4
 _PIECE_BYTES_MAX: Final = 16 * 1024 * 1024  # before and after compression
+_END_BYTES_MAX: Final = 128  # of the last piece with its length and checksum
 _HAS_SIZES: Final = b"sizes"
 _SIZE: Final = Struct(">III")
 _ADVICE: Final = "use another backup"
@@ -271,6 +274,18 @@ def skim_archive(file: BinaryIO, needs_rows: NeedsRows) -> tuple[Header, Iterato
     if not isinstance(header, Header):
         raise InvalidRequest("the backup is damaged: it does not begin with its tables", advice=_ADVICE)
     return header, _rows(header, messages)
+
+
+def check_end(file: BinaryIO) -> None:
+    """Raise InvalidRequest unless a seekable file ends with an End. Only its last bytes are read."""
+    file.seek(max(0, file.seek(0, os.SEEK_END) - _END_BYTES_MAX))
+    tail = file.read()
+    for start in range(2 * _FIELD_BYTES, len(tail)):
+        size = int.from_bytes(tail[start - 2 * _FIELD_BYTES : start - _FIELD_BYTES], "big")
+        with suppress(InvalidRequest):
+            if size == len(tail) - start and isinstance(_decoded(tail[start:], 0), End):
+                return
+    raise InvalidRequest("the backup is incomplete: the file lacks its last piece", advice=_ADVICE)
 
 
 def rows_in(content: Content | PieceSize) -> int:

@@ -26,13 +26,16 @@ class Location:
         return self.store.address(name)
 
     @contextmanager
-    def writing(self, name: str) -> Iterator[BinaryIO]:
-        """Provide a stream for a new file.
+    def writing(self, name: str, sizes: dict[str, int] | None = None) -> Iterator[BinaryIO]:
+        """Provide a stream for a new file. If `sizes` is given, it gets the number of stored bytes under that name.
 
         The file appears, complete and durable, if the block ends without an error.
         """
-        with self.store.create(name) as file, encrypting(file, self.keys) as stream:
-            yield stream
+        with self.store.create(name) as file:
+            with encrypting(file, self.keys) as stream:
+                yield stream
+            if sizes is not None:
+                sizes[name] = file.tell()
 
     @contextmanager
     def reading(self, name: str) -> Iterator[BinaryIO]:

@@ -1,18 +1,20 @@
 """Deletes the old backups of a location.
 
 A series is the set of backups that have the same selection of tables. Each cluster's backups are counted apart.
-Nothing is deleted unless a newer backup of the same series and cluster has just been read whole and found intact.
+Nothing is deleted unless a newer backup of the same series and cluster has just been read whole, with its log, and can
+be restored (rule 100).
 """
 
 from collections.abc import Callable, Sequence
+from functools import cache
 from typing import NamedTuple
 
 from zkv.backup.archives import stored_archive, unless_deleted
-from zkv.backup.interruptions import check_interruption
 from zkv.backup.locations import Location
 from zkv.backup.names import ABANDONED_S, Backup, backup_of_log, named
 from zkv.backup.owners.inventory import Inventory
 from zkv.backup.owners.marks import file_of
+from zkv.backup.restorable import verify_archive
 from zkv.errors import InvalidRequest
 from zkv.storage.whole_files import UNFINISHED
 
@@ -21,8 +23,8 @@ class Policy(NamedTuple):
     """Which backups retention keeps.
 
     A backup stays if it is among the `keep` newest of its series. It also stays if it, or a point in its log, is at
-    most `keep_for_s` seconds old. Three more backups stay in any case: the newest, the newest with a log, and the last
-    with a log that began before the period of `keep_for_s`.
+    most `keep_for_s` seconds old. More backups stay in any case: the newest, the newest with a log, the newest whose
+    points can be restored, and the last with a log that began before the period of `keep_for_s`.
     """
 
     keep: int | None = None
@@ -49,8 +51,18 @@ def expired(series: Sequence[Backup], policy: Policy, now_s: float, is_good: Cal
         return []  # without reading any
     for count in range(len(series), 0, -1):
         if is_good(series[count - 1]):
-            return _beyond(series[:count], policy, now_s)
+            return _without_last_good_log(_beyond(series[:count], policy, now_s), series, is_good)
     return []
+
+
+def _without_last_good_log(
+    old: list[Backup], series: Sequence[Backup], is_good: Callable[[Backup], bool]
+) -> list[Backup]:
+    """Return the `old` backups, except the newest one of the series that has points and that `is_good` accepts."""
+    if not any(one.log_until_s for one in old):
+        return old  # without reading a log
+    kept = next((one for one in reversed(series) if one.log_until_s and is_good(one)), None)
+    return [one for one in old if one != kept]
 
 
 def _beyond(series: Sequence[Backup], policy: Policy, now_s: float) -> list[Backup]:
@@ -81,11 +93,11 @@ def prune(
         groups.setdefault((backup.series, found.clusters[backup.name]), []).append(backup)
     result = Pruned([], {})
 
+    @cache
     def is_good(backup: Backup) -> bool:
         try:
             with unless_deleted(location, backup.name), stored_archive(location, backup.name) as archive:
-                for _ in archive.read()[1]:
-                    check_interruption()
+                verify_archive(archive, location)
                 return True
         except InvalidRequest as error:
             result.refused[backup.name] = error.what

@@ -100,6 +100,9 @@ class _Upload(io.RawIOBase):
     def writable(self) -> bool:
         return True
 
+    def tell(self) -> int:
+        return self._size
+
     def write(self, data: Any, /) -> int:
         self._size += len(data)
         if self._size > PART_BYTES * PARTS_MAX:

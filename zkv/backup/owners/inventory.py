@@ -60,6 +60,11 @@ class Inventory:
         """Return the names of the backups that are not of this cluster."""
         return {name for name, one in self.clusters.items() if one != cluster}
 
+    def ignored_by(self, cluster: str) -> set[str]:
+        """Return `of_others`, and the missing backups of other clusters, whose logs can still be there."""
+        own = {label.backup for label in self.labels if label.cluster == cluster}
+        return self.of_others(cluster) | ({label.backup for label in self.labels} - own - self.clusters.keys())
+
     def sample(self, backup: Backup) -> Sample | None:
         """Read the beginning of a backup. Returns None if it is damaged, has another key, or cannot be opened."""
         check_interruption()

@@ -15,6 +15,7 @@ from zkv.backup.locations import Location
 from zkv.backup.owners.duties import adopt, after_backup
 from zkv.backup.owners.inventory import Inventory
 from zkv.backup.owners.marks import Label, cluster_name
+from zkv.backup.points.chain_watch import ChainWatch
 from zkv.backup.points.merging import checked_segment
 from zkv.backup.points.recording import Recorder, record_point
 from zkv.backup.points.segment import Point
@@ -31,7 +32,8 @@ from zkv.core.protocol.quotas import Quota
 from zkv.errors import InvalidRequest, NoSuchTable, SnapshotGone, ZkvError
 
 _RETRY_S: Final = 1.0
-_CHECK_S: Final = 60.0  # between two checks of the log and updates of the metric; also after a failed full backup
+_CHECK_S: Final = 60.0  # between two updates of the metric and of the total; also after a failed full backup
+_LISTED_PER_POINT: Final = 1_000  # files, one page of S3. A longer log is not checked before each point.
 
 
 class Settings(NamedTuple):
@@ -70,13 +72,15 @@ class Follower:
         self._note = note
         self._recorded = recorded
         every_ms, keep_ms = round(settings.every_s * 1_000), round(settings.keep_changes_s * 1_000)
-        self._recorder = Recorder(every_ms, keep_ms, _now_ms, lambda: token_hex(8), location.writing, self._header)
+        self._watch = ChainWatch(location)
+        self._recorder = Recorder(every_ms, keep_ms, _now_ms, lambda: token_hex(8), self._watch.writing, self._header)
+        self._unchecked = 0  # attempts at a point since the last check
         self._last: Point | None = None
         self._full: Future[Point] | None = None  # the old log continues while a new full backup is written
         self._access: ArchivedAccess | None = None
         self._quotas: tuple[Quota, ...] = ()
         self._tuned: dict[str, int] = {}
-        self._check_at_s = self._full_at_s = self._coordinator_at_s = self._tuned_at_s = 0.0
+        self._total_at_s = self._report_at_s = self._full_at_s = self._coordinator_at_s = self._tuned_at_s = 0.0
         self._warn_at_s: float | None = None  # while points fail: when to tell the coordinators
         self._problem = ""
         self._has_begun = False
@@ -91,11 +95,12 @@ class Follower:
         while True:
             next_s = time.monotonic() + self._settings.every_s
             try:
+                self._check()
                 if self._last is None:
                     self._resume()
                 self._next_point()
+                self._report_point()
                 self._renew_full(thread)
-                self._check()
                 self._warn_at_s = None
             except (ZkvError, OSError) as error:
                 self._failed("no point", error)
@@ -104,14 +109,38 @@ class Follower:
             time.sleep(max(0.0, next_s - time.monotonic()))
 
     def _resume(self) -> None:
-        others = Inventory(self._location).of_others(cluster_name(self._client.shard_map().cluster))
+        others = Inventory(self._location).ignored_by(cluster_name(self._client.shard_map().cluster))
         timeline = timeline_of(self._location, ignored=others)
         try:
             if timeline.points:
-                self._last, _ = checked_segment(self._location.reading, timeline.choose(None))
-                self._note(f"continuing after the point {shown_time(self._last.name.time_ms)}")
+                point, _ = checked_segment(self._location.reading, timeline.choose(None))
+                self._watch.check(point.name, saves_total=True)
+                self._last, self._unchecked = point, 0
+                self._note(f"continuing after the point {shown_time(point.name.time_ms)}")
         except InvalidRequest as error:
-            self._note_once(f"zkv: the last log cannot be continued: {error.what}")
+            self._end_log(error)
+
+    def _check(self) -> None:
+        """Check that the last point can still be restored, as far as a listing shows it, or else end its log."""
+        self._unchecked += 1
+        is_due = time.monotonic() >= self._total_at_s
+        if self._last is None or not (is_due or self._unchecked * _LISTED_PER_POINT >= self._watch.listed):
+            return
+        try:
+            self._watch.check(self._last.name, saves_total=is_due)
+        except InvalidRequest as error:
+            self._end_log(error)
+        self._unchecked = 0
+        if is_due:
+            self._total_at_s = time.monotonic() + _CHECK_S
+
+    def _end_log(self, error: InvalidRequest) -> None:
+        """Add no point after one that cannot be restored, and let `zkv health` warn until there is a good one."""
+        self._last, self._report_at_s = None, 0.0
+        line = f"zkv: the last log cannot be continued: {error.what}"
+        if line not in self._said:
+            record_failure(self._client, time.time())
+        self._note_once(line)
 
     def _next_point(self) -> None:
         previous = self._last
@@ -170,21 +199,13 @@ class Follower:
         for name, why in pruned.refused.items():
             self._note(f"zkv: {name} does not count as a backup: {why}")
 
-    def _check(self) -> None:
-        """At most once in _CHECK_S, check that all files exist that a restore of the last point needs.
-
-        If they do, report that point to the metric of the last backup. Otherwise tell the user, and continue after the
-        last restorable point or with a new full backup.
-        """
+    def _report_point(self) -> None:
+        """Update the metric with a point that follows a check of its chain, at most once in _CHECK_S."""
         assert self._last is not None
-        if time.monotonic() < self._check_at_s:
-            return
-        self._check_at_s = time.monotonic() + _CHECK_S
-        if timeline_of(self._location, self._last.name.base).has(self._last.name):
+        is_checked = not self._unchecked or self._last.name.parent == NO_PARENT
+        if is_checked and time.monotonic() >= self._report_at_s:
+            self._report_at_s = time.monotonic() + _CHECK_S
             self._report("continuous", self._last)
-        else:
-            self._note(f"zkv: {self._last.name.base} or a segment of its log is missing")
-            self._last = None
 
     def _report(self, kind: BackupKind, point: Point) -> None:
         if why := record_success(self._client, kind, point.name.time_ms / 1_000):
@@ -196,7 +217,7 @@ class Follower:
         if self._warn_at_s is None:
             self._warn_at_s = now_s + _CHECK_S
         elif now_s >= self._warn_at_s:
-            self._warn_at_s = now_s + _CHECK_S
+            self._warn_at_s, self._report_at_s = now_s + _CHECK_S, 0.0
             record_failure(self._client, time.time())
 
     def _header(self, header: Header) -> Header:

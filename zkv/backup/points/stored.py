@@ -9,6 +9,7 @@ from typing import BinaryIO, Final
 
 from zkv.backup.encryption import decrypting
 from zkv.backup.format import Content, Header, read_archive
+from zkv.backup.interruptions import check_interruption
 from zkv.backup.locations import Location
 from zkv.backup.names import backup_of_log
 from zkv.backup.points.merging import check_base, checked_segment, read_point
@@ -25,10 +26,11 @@ def timeline_of(location: Location, base: str = "", ignored: Container[str] = ()
     Only file names are read. The Timeline also has the points that cannot be restored because a file is missing.
     It lacks the logs of the `ignored` backups.
     """
-    return Timeline(_sizes(location, base, ignored))
+    return Timeline(sizes_in(location, base, ignored))
 
 
-def _sizes(location: Location, base: str, ignored: Container[str]) -> dict[str, int]:
+def sizes_in(location: Location, base: str, ignored: Container[str] = ()) -> dict[str, int]:
+    """Return the size of each file that `timeline_of` lists, by its name."""
     files, prefixes = location.store.children("")
     logs = [prefix for prefix in prefixes if (name := backup_of_log(prefix)) and base in ("", name)]
     logs = [prefix for prefix in logs if backup_of_log(prefix) not in ignored]
@@ -45,6 +47,7 @@ def verify_log(location: Location, base: str) -> Timeline:
     if missing := timeline.missing():
         raise InvalidRequest(missing, advice="`zkv backups list` shows which times can be restored")
     for name in timeline.points:
+        check_interruption()
         _, first = checked_segment(location.reading, name)
         if name.parent == NO_PARENT:
             with location.reading(base) as file:
@@ -60,7 +63,7 @@ class PointArchive:
     """
 
     def __init__(self, location: Location, time_ms: int | None, ignored: Container[str] = ()) -> None:
-        self._sizes = _sizes(location, "", ignored)
+        self._sizes = sizes_in(location, "", ignored)
         timeline = Timeline(self._sizes)
         self.point: PointName = timeline.choose(time_ms)
         self._chain = timeline.chain(self.point)

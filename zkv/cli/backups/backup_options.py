@@ -1,15 +1,13 @@
 """What the commands about backups share: options, and their lines of output."""
 
-from collections.abc import Container, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from typing import Annotated
 
 import typer
 
-from zkv.backup.archives import Archive, open_archive, streamed_archive
-from zkv.backup.encryption import KEY_VARIABLE, Keys
+from zkv.backup.encryption import KEY_VARIABLE
 from zkv.backup.retention import Policy, Pruned
-from zkv.cli.render import data_input, note
+from zkv.cli.render import note
 from zkv.cli.units import duration_option
 
 TIMEOUT_S = 30.0
@@ -42,26 +40,11 @@ KeepForOption = Annotated[
 AdoptOption = Annotated[
     bool, typer.Option("--adopt", help="Make this cluster the owner of another cluster's location. Give it only once.")
 ]
-SourceArgument = Annotated[
-    str,
-    typer.Argument(
-        metavar="SOURCE",
-        help="A file, - for stdin, s3://BUCKET/NAME.zkv, or the newest backup in a directory or s3://BUCKET/PREFIX/.",
-    ),
-]
 
 
 def policy_of(keep: int | None, keep_for: float | None) -> Policy | None:
     """Return the retention policy of `--keep` and `--keep-for`, or None if neither is given."""
     return None if keep is None and keep_for is None else Policy(keep, keep_for)
-
-
-@contextmanager
-def source_archive(source: str, keys: Keys, ignored: Container[str] = ()) -> Iterator[Archive]:
-    """Open the backup that a SOURCE argument names: a file or URL, a location's newest backup, or "-" for stdin."""
-    opened = streamed_archive("-", data_input(), keys) if source == "-" else open_archive(source, keys, ignored)
-    with opened as archive:
-        yield archive
 
 
 def note_refused(pruned: Pruned) -> None:

@@ -4,7 +4,6 @@ import re
 import signal
 import sys
 import threading
-from collections.abc import Container
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta
@@ -17,11 +16,11 @@ from zkv.backup.archives import Archive
 from zkv.backup.encryption import Keys, load_keys
 from zkv.backup.interruptions import interrupted_when
 from zkv.backup.locations import Location, locate
-from zkv.backup.names import named
 from zkv.backup.points.follower import Follower, Settings
 from zkv.backup.points.segment import Point
-from zkv.backup.points.stored import PointArchive, timeline_of, verify_log
+from zkv.backup.points.stored import timeline_of
 from zkv.backup.points.timeline import NO_PARENT, Timeline, shown_time
+from zkv.backup.restorable import name_of
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
 from zkv.cli.render import note, print_json
@@ -31,15 +30,6 @@ from zkv.server.logs import is_stderr_the_journal
 
 _COORDINATOR_S: Final = 5.0  # points need no coordinator, so they do not wait long for one
 _EVERY_S_MIN: Final = 0.1
-
-ToOption = Annotated[
-    str | None,
-    typer.Option(
-        "--to",
-        metavar="TIME",
-        help="The last point of a continuous backup at or before 14:05 (today), an ISO time, or `latest`.",
-    ),
-]
 
 
 def follow(
@@ -98,24 +88,9 @@ def _print_point(point: Point) -> None:
     sys.stdout.flush()
 
 
-def point_archive(path: str, keys: Keys, to: str, ignored: Container[str] = ()) -> PointArchive:
-    """Open the point that `--to` names, and print its time. Raises InvalidRequest."""
-    time_ms = None if to == "latest" else parse_time(to, datetime.now(UTC))
-    archive = PointArchive(_location(path, keys), time_ms, ignored)
-    before = "" if time_ms is None else f", {(time_ms - archive.point.time_ms) / 1_000:.1f} s before the given time"
-    note(f"the point is {shown_time(archive.point.time_ms)}{before}")
-    return archive
-
-
-def note_later_points(path: str, keys: Keys, archive: Archive) -> None:
-    """Warn if a restore without `--to` leaves out the later points of a continuous backup.
-
-    There is no warning if `path` names one file instead of a location.
-    """
-    location, name = (None, path) if path == "-" else locate(path, keys)
-    if location is None or name:
-        return
-    if points := timeline_of(location, archive.name.rpartition("/")[2]).restorable[1:]:
+def note_later_points(location: Location, archive: Archive) -> None:
+    """Warn if a restore from a location without `--to` leaves out the later points of a continuous backup."""
+    if points := timeline_of(location, name_of(archive)).restorable[1:]:
         note(f"zkv: this restores only the full backup; --to has its changes until {shown_time(points[-1].time_ms)}")
 
 
@@ -138,15 +113,6 @@ def described_log(location: Location, base: str) -> dict[str, Any]:
         for one in timeline.ranges()
     ]
     return {"ranges": ranges, "log_problem": timeline.missing()}
-
-
-def verified_log(location: Location | None, base: str) -> dict[str, int]:
-    """Verify the log of the backup `base`, and return its fields for `verify --json`. Raises InvalidRequest.
-
-    The result is empty if the backup has no log.
-    """
-    points = verify_log(location, base).points if location is not None and named(base) is not None else []
-    return {"points": len(points)} if points else {}
 
 
 def parse_time(text: str, now: datetime) -> int:
@@ -175,6 +141,11 @@ def parse_time(text: str, now: datetime) -> int:
 def _location(path: str, keys: Keys) -> Location:
     location, name = (None, path) if path == "-" else locate(path, keys)
     if location is None or name:
-        advice = "give a directory that exists, or s3://BUCKET/PREFIX/"
-        raise InvalidRequest(f"{path} cannot have a continuous backup", advice=advice)
+        raise not_a_location(path)
     return location
+
+
+def not_a_location(path: str) -> InvalidRequest:
+    """Return the error for a file or stdin in place of the location of a continuous backup."""
+    advice = "give a directory that exists, or s3://BUCKET/PREFIX/"
+    return InvalidRequest(f"{path} cannot have a continuous backup", advice=advice)

@@ -2,7 +2,6 @@
 
 import os
 import time
-from collections import Counter
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -10,16 +9,17 @@ import typer
 
 from zkv.backup.archives import Archive, stored_archive, unless_deleted
 from zkv.backup.encryption import is_encrypted, load_keys, new_key
-from zkv.backup.format import rows_in
 from zkv.backup.locations import Location, locate
-from zkv.backup.names import Backup, backups_in
+from zkv.backup.names import Backup, backups_in, log_prefix
 from zkv.backup.owners.inventory import Inventory
 from zkv.backup.points.stored import timeline_of
+from zkv.backup.restorable import Verified, lost_backups, verify_archive
 from zkv.backup.retention import prune
 from zkv.backup.stores import OWNER_ONLY
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
-from zkv.cli.backups.backup_points import described_log, follow, show_ranges, verified_log
+from zkv.cli.backups.backup_points import described_log, follow, show_ranges
+from zkv.cli.backups.sources import ClusterOption, Source, SourceArgument, ToOption
 from zkv.cli.file_progress import progress
 from zkv.cli.render import human_bytes, note, print_json, show_table
 from zkv.errors import InvalidRequest
@@ -68,7 +68,7 @@ def list_backups(path: LocationArgument, encryption_key: b.KeyOption = None, as_
         return
     for cluster in with_logs:
         print(f"cluster {cluster}:")
-        show_ranges(timeline_of(location, ignored=found.of_others(cluster)))
+        show_ranges(timeline_of(location, ignored=found.ignored_by(cluster)))
 
 
 def _described(location: Location, backup: Backup) -> dict[str, Any]:
@@ -87,25 +87,41 @@ def _described(location: Location, backup: Backup) -> dict[str, Any]:
 
 @app.command()
 def verify(
-    path: b.SourceArgument,
+    path: SourceArgument,
     is_all: Annotated[bool, typer.Option("--all", help="Verify all backups, not only the newest.")] = False,
+    to: ToOption = None,
+    cluster: ClusterOption = None,
     encryption_key: b.KeyOption = None,
     as_json: o.JsonOption = False,
 ) -> None:
     """Read a whole backup, with its log, and check it as a restore does. Exit with 2 if it cannot be restored.
 
+    In a location, it chooses the backup as a restore does. It also checks the latest point, if that one is later.
+
     Example: zkv backups verify monday.zkv
+    Example: zkv backups verify backups/ --to latest
     """
-    if not is_all:
-        keys = load_keys(encryption_key)
-        with b.source_archive(path, keys) as archive:
-            _verify(archive, None if path == "-" else locate(path, keys)[0], as_json=as_json)
+    if is_all and (to is not None or cluster is not None):
+        raise InvalidRequest("--all verifies each point of each cluster", advice="leave out --to and --cluster")
+    if is_all:
+        _verify_all(path, _location(path, encryption_key), as_json=as_json)
         return
-    location, refused, intact = _location(path, encryption_key), [], 0
+    source = Source(path, load_keys(encryption_key), cluster)
+    with source.opened(to) as archive:
+        verified = _verified(archive, source.location)
+    if source.choice is not None and to is None:
+        source.choice.verify_later_point(archive)
+    _show_verified(archive, verified, as_json=as_json)
+
+
+def _verify_all(path: str, location: Location, *, as_json: bool) -> None:
+    refused, intact = lost_backups(location), 0
+    for name in refused:
+        note(f"zkv: {name} is missing, so the points in {log_prefix(name)} cannot be restored")
     for backup in backups_in(location):
         try:
             with unless_deleted(location, backup.name), stored_archive(location, backup.name) as archive:
-                _verify(archive, location, as_json=as_json)
+                _show_verified(archive, _verified(archive, location), as_json=as_json)
                 intact += 1
         except InvalidRequest as error:
             note(f"zkv: {backup.name}: {error.what}")
@@ -116,25 +132,22 @@ def verify(
         raise InvalidRequest(what, advice="take a new backup")
 
 
-def _verify(archive: Archive, location: Location | None, *, as_json: bool) -> None:
-    counts: Counter[int] = Counter()
+def _verified(archive: Archive, location: Location | None) -> Verified:
     with progress("rows checked", archive, archive.size) as report:
-        header, pieces = archive.read()
-        for piece in pieces:
-            counts[piece.table] += rows_in(piece)
-            report(counts.total())
-    tables = {table.name: counts[place] for place, table in enumerate(header.tables)}
-    log = verified_log(location, archive.name.rpartition("/")[2])
-    users, created = [user.name for user in header.access.users], _time(header.created_s)
+        return verify_archive(archive, location, report)
+
+
+def _show_verified(archive: Archive, verified: Verified, *, as_json: bool) -> None:
+    header, tables, points = verified
+    users, created, rows = [user.name for user in header.access.users], _time(header.created_s), sum(tables.values())
     if as_json:
-        print_json(
-            {"file": archive.name, "created": created, "tables": tables, "rows": counts.total(), "users": users} | log
-        )
-    else:
-        show_table(("table", "rows"), tables.items())
-        print(f"{archive.name} is intact: {b.summary(counts.total(), list(tables), users)}, saved at {created}")
-        if log:
-            print(f"its log is intact: {b.counted(log['points'], 'point')}")
+        log = {"points": points} if points else {}
+        print_json({"file": archive.name, "created": created, "tables": tables, "rows": rows, "users": users, **log})
+        return
+    show_table(("table", "rows"), tables.items())
+    print(f"{archive.name} is intact: {b.summary(rows, list(tables), users)}, saved at {created}")
+    if points:
+        print(f"its log is intact: {b.counted(points, 'point')}")
 
 
 @app.command("prune")
@@ -145,7 +158,7 @@ def prune_backups(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only print what would be deleted.")] = False,
     encryption_key: b.KeyOption = None,
 ) -> None:
-    """Delete old backups, and print their names. The newest one that is intact always stays.
+    """Delete old backups, and print their names. The newest one that can be restored always stays.
 
     Backups of different tables or clusters are counted apart. With both options, a backup stays if either keeps it.
 

@@ -3,19 +3,16 @@
 import signal
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Annotated
 
 import typer
 
 from zkv.backup.archives import Archive
-from zkv.backup.encryption import Keys, load_keys
+from zkv.backup.encryption import load_keys
 from zkv.backup.interruptions import interrupted_when
-from zkv.backup.locations import Location, locate
+from zkv.backup.locations import Location
 from zkv.backup.names import named
-from zkv.backup.owners.duties import after_restore, check_choice
-from zkv.backup.owners.inventory import Inventory
+from zkv.backup.owners.duties import after_restore
 from zkv.backup.owners.marks import cluster_name
 from zkv.backup.restoring import Checked, Restore, check, check_rows
 from zkv.backup.row_writer import RowWriter
@@ -23,21 +20,19 @@ from zkv.backup.selection import Selection
 from zkv.backup.tuned_settings import restore_settings
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
-from zkv.cli.backups.backup_points import ToOption, note_later_points, point_archive
+from zkv.cli.backups.backup_points import note_later_points
+from zkv.cli.backups.sources import ClusterOption, Source, SourceArgument, ToOption
 from zkv.cli.file_progress import progress
 from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import is_terminal, note, print_json
 from zkv.client.callback_client import CallbackClient
-from zkv.errors import InvalidRequest
 from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, tune_malloc
 
 
 def restore(
-    path: b.SourceArgument,
+    path: SourceArgument,
     to: ToOption = None,
-    cluster: Annotated[
-        str | None, typer.Option(metavar="ID", help="The cluster whose backup to take, if the location has several.")
-    ] = None,
+    cluster: ClusterOption = None,
     table: b.TablesOption = None,
     collection: Annotated[
         list[str] | None,
@@ -76,11 +71,12 @@ def restore(
     selection = Selection(table or (), collection or (), new_name, app or (), pause_tasks)
     selection.check()
     tune_malloc(SERVER_MMAP_THRESHOLD_BYTES)  # so that each piece reuses the memory of the last
-    keys = load_keys(encryption_key)
-    location, name = (None, path) if path == "-" else locate(path, keys)
-    backup = named(name)
-    is_whole = selection.is_all and (not name or (backup is not None and not backup.series))
-    with _chosen_archive(path, keys, to, cluster) as archive:
+    source = Source(path, load_keys(encryption_key), cluster)
+    backup = named(source.name)
+    is_whole = selection.is_all and (not source.name or (backup is not None and not backup.series))
+    with source.opened(to) as archive:
+        if source.location is not None and not source.name and to is None:
+            note_later_points(source.location, archive)
         restore_archive(
             archive,
             selection,
@@ -90,40 +86,9 @@ def restore(
             yes=yes,
             users=users,
             as_json=as_json,
-            adopted=location if is_whole else None,
+            adopted=source.location if is_whole else None,
             settings=settings,
         )
-
-
-@contextmanager
-def _chosen_archive(path: str, keys: Keys, to: str | None, cluster: str | None) -> Iterator[Archive]:
-    """Open the backup or the point that the options choose. Raises InvalidRequest if its cluster is in doubt."""
-    parent, name = (None, path) if path == "-" else locate(path, keys)
-    location = None if name else parent
-    ignored = set() if cluster is None else _of_other_clusters(location, cluster.lower())
-    if to is not None:
-        point = point_archive(path, keys, to, ignored)
-        if location is not None and cluster is None:
-            check_choice(location, point, point.point.base, point.point.time_ms, note)
-        yield point
-        return
-    with b.source_archive(path, keys, ignored) as archive:
-        if location is not None and cluster is None:
-            check_choice(location, archive, archive.name.rpartition("/")[2], None, note)
-        note_later_points(path, keys, archive)
-        yield archive
-
-
-def _of_other_clusters(location: Location | None, cluster: str) -> set[str]:
-    if location is None:
-        raise InvalidRequest(
-            "--cluster chooses among several backups", advice="give a directory, or s3://BUCKET/PREFIX/"
-        )
-    found = Inventory(location)
-    if cluster not in found.last:
-        what = f"{location.address()} has no backup of all tables of cluster {cluster}"
-        raise InvalidRequest(what, advice=f"its clusters are: {', '.join(found.last) or 'none'}")
-    return found.of_others(cluster)
 
 
 def restore_archive(

@@ -1,6 +1,7 @@
 """What a backup needs so that it can replace a lost cluster: the tuned settings, and a warning when it fails."""
 
 import json
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -55,6 +56,26 @@ def test_health_warns_while_the_storage_refuses_points(tmp_path, monkeypatch):
         assert load_whole_state(client).coordinator.backups == {}
         with Follower(cluster, str(tmp_path)):
             wait_until(lambda: not warns(), "a point ends the warning")
+
+
+def test_health_warns_of_a_job_that_fails_at_its_start(tmp_path):
+    def zkv(*words):
+        return run([*map(str, words), "--address", cluster.address])
+
+    def warnings():
+        return [one.what for one in find_problems(load_whole_state(client)) if one.kind is Kind.BACKUP_FAILS]
+
+    with Cluster(nodes=1) as cluster, cluster.client(timeout_s=30) as client:
+        missing = f"{tmp_path}/unmounted/"
+        assert (zkv("backup", f"{missing}one.zkv"), zkv("backup", missing, "-t", "default"), warnings()) == (1, 1, [])
+        for words in ([missing], [missing.rstrip("/"), "--keep", 7], [tmp_path, "--encryption-key", tmp_path / "key"]):
+            wait_until(lambda: int(time.time()) > load_whole_state(client).coordinator.backups.get("full", 0), "1 s")
+            assert zkv("backup", *words) != 0
+            assert ["`zkv backup` has failed" in text for text in warnings()] == [True]
+            assert (zkv("backup", tmp_path), warnings()) == (0, [])
+        assert set(load_whole_state(client).coordinator.backups) == {"full"}
+        assert zkv("backups", "follow", missing) == 1
+        assert ["continuous backup has failed" in text for text in warnings()] == [True]
 
 
 def test_point_without_the_settings_says_so(tmp_path, monkeypatch):

@@ -163,6 +163,7 @@ FAULTS = [
     Fault(Kind.SCRUB_OVERDUE, says("n1", scrub_overdue_s=7_200)),
     Fault(Kind.BACKUP_FAILS, says(LEADER, backups={}, backup_failed_s=-5)),
     Fault(Kind.BACKUP_FAILS, says(LEADER, backups={"full": 0, "continuous": -9}, backup_failed_s=-5)),
+    Fault(Kind.BACKUP_FAILS, says(LEADER, backups={"full": -9, "continuous": 0}, backup_job_failed_s=-5)),
     Fault(Kind.BACKUP_OVERDUE, says(LEADER, backups={"full": -27 * 3_600}), "ZkvBackupTooOld"),
     Fault(Kind.BACKUP_OVERDUE, says(LEADER, backups={"continuous": -901}), "ZkvContinuousBackupStalls"),
     Fault(Kind.BACKUP_OVERDUE, says(LEADER, backups={"partial": 0}, uptime_s=27 * 3_600), "ZkvNoBackup", 27 * 60),

@@ -47,6 +47,7 @@ HARMLESS = {
     "new cluster": says(LEADER, backups={}, uptime_s=DAY_S),
     "running upgrade": says(LEADER, version="0.2.0", uptime_s=99 * DAY_S),
     "point after a failure": says(LEADER, backups={"continuous": -5}, backup_failed_s=-9),
+    "backup after a failed job": says(LEADER, backups={"full": -5}, backup_job_failed_s=-9),
     "failure long ago": says(LEADER, backups={"full": 0}, backup_failed_s=-8 * DAY_S),
     "ended continuous backup": says(LEADER, backups={"full": 0, "continuous": -8 * DAY_S}),
     "retried scrub": says("n1", scrub_overdue_s=700),

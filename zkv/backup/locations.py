@@ -72,14 +72,22 @@ def open_location(text: str, keys: Keys = ()) -> Location:
 def locate(text: str, keys: Keys = ()) -> tuple[Location, str]:
     """Split a path or URL into a location and the name of a file in it.
 
-    The name is "" if the text names only a location: an existing directory, anything that ends with "/", or a URL of S3
-    that does not end with ".zkv".
+    The name is "" if the text names only a location.
     """
-    is_location = not text.endswith(".zkv") or text.count("/") < 3 if _is_url(text) else Path(text).is_dir()
-    if is_location or text.endswith("/"):
+    if is_location(text):
         return open_location(text, keys), ""
     parent, slash, name = text.rpartition("/")
     return open_location(parent + slash, keys), name
+
+
+def is_location(text: str) -> bool:
+    """Return whether the text names a location, and no file.
+
+    That is an existing directory, anything that ends with "/", or a URL of S3 that does not end with ".zkv".
+    """
+    if _is_url(text):
+        return not text.endswith(".zkv") or text.count("/") < 3
+    return text.endswith("/") or Path(text).is_dir()
 
 
 def _is_url(text: str) -> bool:

@@ -11,6 +11,7 @@ from zkv.monitoring.durations import human_duration
 from zkv.monitoring.majorities import majority_problems
 from zkv.monitoring.problem_kinds import Kind, Problem, listed
 from zkv.monitoring.process_problems import process_problems
+from zkv.monitoring.process_status import CoordinatorStatus
 from zkv.monitoring.shard_problems import shard_problems
 from zkv.monitoring.task_problems import task_problems
 from zkv.monitoring.ttl_problems import ttl_problems
@@ -68,10 +69,19 @@ def _backups(state: ClusterState) -> Iterator[Problem]:
     if _POINT_S < (age_s := ages_s.get("continuous", 0)) < _POINT_FORGOTTEN_S:
         what = f"the last point of the continuous backup is {human_duration(age_s)} old"
         yield Problem(Kind.BACKUP_OVERDUE, what, "start `zkv backups follow`, or see its log")
-    if state.coordinator.backup_failed_s is not None:
-        age_s = state.wall_s - state.coordinator.backup_failed_s
-        if age_s < min(ages_s.get("continuous", _POINT_FORGOTTEN_S), _POINT_FORGOTTEN_S):
-            yield Problem(Kind.BACKUP_FAILS, "the continuous backup has failed, and has saved no point since")
+    yield from _backup_failures(state.coordinator, state.wall_s)
+
+
+def _backup_failures(status: CoordinatorStatus, now_s: float) -> Iterator[Problem]:
+    def stands(failed_s: int | None, kind: str) -> bool:
+        since_s = now_s - _POINT_FORGOTTEN_S
+        return failed_s is not None and failed_s > max(status.backups.get(kind, since_s), since_s)
+
+    if stands(status.backup_failed_s, "continuous"):
+        yield Problem(Kind.BACKUP_FAILS, "the continuous backup has failed, and has saved no point since")
+    if stands(status.backup_job_failed_s, "full"):
+        what = "a job of `zkv backup` has failed, and no backup of all tables was saved since"
+        yield Problem(Kind.BACKUP_FAILS, what, "see the log of that job, and run it again")
 
 
 def _releases(state: ClusterState) -> Iterator[Problem]:

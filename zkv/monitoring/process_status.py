@@ -143,6 +143,7 @@ class CoordinatorStatus(msgspec.Struct, frozen=True):
     quotas: dict[str, dict[str, int | str]] = {}
     backups: dict[str, int] = {}  # the time that the last backup of each kind has saved, in seconds since 1970
     backup_failed_s: int | None = None  # when a continuous backup has last failed
+    backup_job_failed_s: int | None = None  # when a job of `zkv backup` has last failed
     coordinators: tuple[GroupMember, ...] = ()
     term: int = 0
     map_version: int = 0

@@ -10,8 +10,8 @@ import typer
 import zkv
 from zkv.backup.encryption import Keys, encrypting, load_keys
 from zkv.backup.format import ArchivedAccess, Header, extended_header
-from zkv.backup.last_success import record_success
-from zkv.backup.locations import Location, locate
+from zkv.backup.last_success import record_success, reporting_failure
+from zkv.backup.locations import Location, is_location, locate
 from zkv.backup.names import backup_name
 from zkv.backup.owners import duties
 from zkv.backup.owners.marks import Label, cluster_name
@@ -27,6 +27,7 @@ from zkv.cli.backups.damage_notes import noting_damage
 from zkv.cli.file_progress import progress
 from zkv.cli.render import data_output, note, print_json
 from zkv.client.snapshots import Snapshot, with_spares
+from zkv.core.protocol.backups import JOB_FAILED
 from zkv.errors import InvalidRequest
 
 
@@ -55,16 +56,16 @@ def backup(
     Example: zkv backup monday.zkv
     Example: zkv backup backups/ --keep 7
     """
-    keys, policy, chosen = load_keys(encryption_key), b.policy_of(keep, keep_for), sorted(set(table or ()))
-    location, name = (None, path) if path == "-" else locate(path, keys)
-    if policy is not None and name:
-        advice = "give a directory, or s3://BUCKET/PREFIX/"
-        raise InvalidRequest("--keep and --keep-for need a place for several backups", advice=advice)
-    if adopt and (name or chosen):
-        advice = "give a directory or s3://BUCKET/PREFIX/, and no --table"
-        raise InvalidRequest("--adopt needs a backup of all tables in a place for several backups", advice=advice)
-    created_s, label = int(time.time()), None
-    with o.connected(address, timeout) as client:
+    policy, chosen = b.policy_of(keep, keep_for), sorted(set(table or ()))
+    is_job = not chosen and path != "-" and (policy is not None or is_location(path))
+    with ExitStack() as job:
+        if is_job:
+            job.enter_context(reporting_failure(address, JOB_FAILED))
+        keys = load_keys(encryption_key)
+        location, name = (None, path) if path == "-" else locate(path, keys)
+        _check_options(name, policy, chosen, adopt=adopt)
+        created_s, label = int(time.time()), None
+        client = job.enter_context(o.connected(address, timeout))
         access = saved_access(client) if (not chosen if users is None else users) else ArchivedAccess()
         if location is not None and not name:
             cluster = cluster_name(client.shard_map().cluster)
@@ -91,6 +92,15 @@ def backup(
     else:
         also = f"; {b.counted(len(deleted), 'older backup')} deleted" if deleted else ""
         note(f"{b.summary(rows, tables, names)} saved{'' if location is None else f' to {path}'}{also}")
+
+
+def _check_options(name: str, policy: Policy | None, chosen: Sequence[str], *, adopt: bool) -> None:
+    if policy is not None and name:
+        advice = "give a directory, or s3://BUCKET/PREFIX/"
+        raise InvalidRequest("--keep and --keep-for need a place for several backups", advice=advice)
+    if adopt and (name or chosen):
+        advice = "give a directory or s3://BUCKET/PREFIX/, and no --table"
+        raise InvalidRequest("--adopt needs a backup of all tables in a place for several backups", advice=advice)
 
 
 def _note_missing_spares(snapshot: Snapshot) -> None:

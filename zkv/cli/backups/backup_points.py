@@ -15,6 +15,7 @@ from zkv import limits
 from zkv.backup.archives import Archive
 from zkv.backup.encryption import Keys, load_keys
 from zkv.backup.interruptions import interrupted_when
+from zkv.backup.last_success import reporting_failure
 from zkv.backup.locations import Location, locate
 from zkv.backup.points.follower import Follower, Settings
 from zkv.backup.points.segment import Point
@@ -25,6 +26,7 @@ from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
 from zkv.cli.render import note, print_json
 from zkv.cli.units import duration_option
+from zkv.core.protocol.backups import FAILED
 from zkv.errors import InvalidRequest
 from zkv.server.logs import is_stderr_the_journal
 
@@ -62,7 +64,11 @@ def follow(
     settings = Settings(
         every, full_every, keep_changes, b.policy_of(keep, keep_for), users is not False, timeout, adopt
     )
-    location = _location(path, load_keys(encryption_key))
+    with reporting_failure(address, FAILED):
+        _follow(_location(path, load_keys(encryption_key)), settings, address, as_json=as_json)
+
+
+def _follow(location: Location, settings: Settings, address: str, *, as_json: bool) -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     stopped = threading.Event()
     with suppress(KeyboardInterrupt), interrupted_when(stopped.is_set), ThreadPoolExecutor(1) as thread:

@@ -22,6 +22,7 @@ from zkv.core.protocol.access_messages import (
     PolicyRequest,
     RatesPolicyRequest,
 )
+from zkv.core.protocol.backups import FAILURES, RecordBackup
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
 from zkv.core.protocol.settings import SETTINGS, SetSettings
@@ -455,6 +456,8 @@ def _feature_of(command: AdminCommand) -> features.Feature | None:
     """Return the newest feature that the command needs of its coordinator, if any."""
     if isinstance(command, SetSettings):
         return max([SETTINGS[name].feature for name in command.settings], default=None)
+    if isinstance(command, RecordBackup):
+        return FAILURES.get(command.kind)
     return None
 
 

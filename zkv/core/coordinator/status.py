@@ -11,7 +11,7 @@ from zkv.core.coordinator.state.indexed_map import IndexedMap
 from zkv.core.coordinator.state.replace_plan import OperatorRow, merge_row, operator_row, shard_state_row, split_row
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.placement.sliced_work import Steps, in_slices
-from zkv.core.protocol.backups import FAILED
+from zkv.core.protocol.backups import FAILED, FAILURES, JOB_FAILED
 from zkv.core.protocol.released_names import with_released_names
 from zkv.core.protocol.settings import SETTINGS
 from zkv.core.raft.quorum import majority
@@ -119,8 +119,9 @@ def coordinator_stats(
         "without_majority": sorted(leaderless),
         "operators": [row._asdict() for row in operator_rows(state, reports)],
         "tuning": tuning,
-        "backups": {kind: time_s for kind, time_s in state.backups.items() if kind != FAILED},
+        "backups": {kind: time_s for kind, time_s in state.backups.items() if kind not in FAILURES},
         "backup_failed_s": state.backups.get(FAILED),
+        "backup_job_failed_s": state.backups.get(JOB_FAILED),
         "leader_zones": state.leader_zones or {},
         "messages": with_released_names(received),
         "map_requests": received.get("MapRequest", 0),

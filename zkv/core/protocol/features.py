@@ -24,6 +24,7 @@ class Feature(NamedTuple):
 BACKUP_FAILURES: Final = Feature(8, "the record of a failed backup")
 RESTORED_BLOCKS: Final = Feature(8, "a block of restored rows")
 COMMIT_TIMES: Final = Feature(8, "the times of commits")
+BACKUP_JOB_FAILURES: Final = Feature(9, "the record of a failed job of `zkv backup`")
 
 
 def older_coordinator(feature: Feature) -> str:

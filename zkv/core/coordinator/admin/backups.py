@@ -2,8 +2,8 @@
 
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.state.changeset import Changeset
-from zkv.core.protocol.backups import FAILED, RecordBackup
-from zkv.core.protocol.features import BACKUP_FAILURES, older_coordinator
+from zkv.core.protocol.backups import FAILURES, RecordBackup
+from zkv.core.protocol.features import older_coordinator
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.shard.commands import EFFECT_NONE
 
@@ -25,9 +25,9 @@ class BackupRequests(PendingRequests[RecordBackup]):
         if self._state.backups.get(request.kind) == request.time_s:
             return AdminOk(request.id, self._state.map.version)
         if self._needs_upgrade(request):
-            return AdminError(request.id, "NotPossible", older_coordinator(BACKUP_FAILURES), EFFECT_NONE)
+            return AdminError(request.id, "NotPossible", older_coordinator(FAILURES[request.kind]), EFFECT_NONE)
         return None
 
     def _needs_upgrade(self, request: RecordBackup) -> bool:
         """Whether an older coordinator could become leader, and show this failure as a success."""
-        return request.kind == FAILED and self._state.protocol < BACKUP_FAILURES.since
+        return request.kind in FAILURES and self._state.protocol < FAILURES[request.kind].since

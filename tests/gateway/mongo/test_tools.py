@@ -6,11 +6,17 @@ import re
 import shutil
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import bson
 import pytest
+from pymongo import MongoClient
+from pymongo.errors import DuplicateKeyError
 
+from tests.differential.real_servers import mongod
+from tests.documents.store.unusual_indexes import DECLARED, UNIQUE, Customer, fill
 from tests.gateway.gateways import running_gateway
+from zkv.errors import ZkvError
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 
@@ -53,6 +59,34 @@ def test_a_restored_database_is_dumped_with_the_same_bytes(zkv_cluster: Cluster,
                 ["mongodump", uri, "--db=tools", "--out", tmp_path / "dumped"], check=True, capture_output=True
             )
     assert (tmp_path / "dumped" / "tools" / "people.bson").read_bytes() == given.read_bytes()
+
+
+def copy_database(source: str, target: str, name: str, new_name: str) -> None:
+    """Dump a database, and restore it under a new name."""
+    dump = subprocess.check_output(["mongodump", "--quiet", f"--uri={source}", f"--db={name}", "--archive"])
+    renaming = [f"--nsFrom={name}.*", f"--nsTo={new_name}.*"]
+    subprocess.run(["mongorestore", f"--uri={target}", "--archive", *renaming], input=dump, check=True)
+
+
+@pytest.mark.skipif(not all(map(shutil.which, ["mongod", "mongodump"])), reason="needs MongoDB and its tools")
+def test_each_kind_of_index_moves_to_mongodb_and_back(zkv_cluster: Cluster) -> None:
+    with zkv_cluster.client() as client, mongod() as port, MongoClient[Any]("127.0.0.1", port) as real:
+        for name, index in DECLARED.items():
+            fill(client.documents("leaving").collection(name, Customer, indexes=[index]))
+        real_uri = f"mongodb://127.0.0.1:{port}/"
+        copy_database(zkv_cluster.mongo_uri, real_uri, "leaving", "left")
+        copy_database(real_uri, zkv_cluster.mongo_uri, "left", "returned")
+        for name, index in DECLARED.items():
+            returned = client.documents("returned").collection(name, Customer, indexes=[index])
+            names = client.documents("leaving")[name].index_information().keys()
+            assert real.left[name].index_information().keys() == returned.raw.index_information().keys() == names
+            real.left[name].insert_one({"country": "NO", "tax": None})
+            returned.insert_one(Customer("NO"))
+            if name in UNIQUE:
+                with pytest.raises(DuplicateKeyError):
+                    real.left[name].insert_one({"country": "NO", "tax": "1"})
+                with pytest.raises(ZkvError, match="E11000"):
+                    returned.insert_one(Customer("NO", "1"))
 
 
 @pytest.mark.skipif(shutil.which("mongosh") is None, reason="needs mongosh")

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from typing import Any, Final
 
+from zkv.documents.store.indexes.mongodb_form import for_mongodb
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.store.layout.exact_bson import only_id
 from zkv.moving.mongo.copies import MODIFIABLE
@@ -43,7 +44,7 @@ def _of_definitions(original: Definition, copy: Definition) -> Iterator[str]:
     for name in {**original.indexes, **copy.indexes}:
         if name not in copy.indexes or name not in original.indexes:
             yield f"the index {name} is only in {'zkv' if name in copy.indexes else 'the source'}"
-        elif _meaning(original.indexes[name]) != _meaning(copy.indexes[name]):
+        elif _meaning(for_mongodb(original.indexes[name])) != _meaning(for_mongodb(copy.indexes[name])):
             yield f"the index {name} differs"
 
 

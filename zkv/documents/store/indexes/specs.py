@@ -14,6 +14,7 @@ from zkv.documents.query.conditions import is_operators
 from zkv.documents.store.catalogue.index_library_versions import needs_table, own_library
 from zkv.documents.store.indexes.kind import Definition, ordered_field
 from zkv.documents.store.indexes.kinds import kind_of_key
+from zkv.documents.store.indexes.mongodb_form import from_mongodb, with_usual_options
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import ID_INDEX, NOT_NULL, Collection, Index
 from zkv.documents.values import encode_key
@@ -32,7 +33,7 @@ def new_indexes(collection: Collection, specs: Sequence[Mapping[str, Any]]) -> l
     """
     added: list[Index] = []
     kept = list(collection.ready_indexes)
-    for spec in specs:
+    for spec in map(from_mongodb, specs):
         tick()
         inherited = {"collation": collection.options["collation"]} if collection.collation is not None else {}
         index = _index(collection.next_index + len(added), {**inherited, **spec})._replace(build=collection.next_index)
@@ -203,7 +204,7 @@ def _identity(index: Index) -> tuple[object, ...]:
 def meaning(index: Index) -> tuple[object, ...]:
     """The properties that must be equal for a specification to repeat an existing index of the same name."""
     flags = ("unique", "sparse", "hidden")
-    others = {name: value for name, value in index.options.items() if name not in flags and value is not None}
+    others = {name: value for name, value in with_usual_options(index.options).items() if name not in flags}
     if index.partial_filter is not None:
         others["partialFilterExpression"] = conditions_of(index.partial_filter)
     return index.fields, index.is_unique, index.is_sparse, bool(index.options.get("hidden")), others

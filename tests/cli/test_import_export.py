@@ -13,10 +13,12 @@ from pathlib import Path
 from typing import IO
 
 import pytest
+from bson import Timestamp
 
 from tests.cluster.waits import wait_until
 from zkv.cli.file_progress import writing
 from zkv.cli.main import run
+from zkv.documents.values.order import Verbatim
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
@@ -238,5 +240,14 @@ def test_collection_is_exported_and_imported(zkv_cluster: Cluster, tmp_path: Pat
             assert run(["export", str(tmp_path / f"d.{ending}"), *options, "exports.source"]) == 0
             assert run(["import", str(tmp_path / f"d.{ending}"), *options, f"exports.{ending}"]) == 0
             assert database[ending].find(sort=[("_id", 1)]).to_list() == given
+        exact = {"_id": 1, "saved": {"$regex": "^tea"}, "old": Verbatim(None, 6, b"")}
+        database.exact.insert_one(exact)
+        assert run(["export", str(tmp_path / "e.jsonl"), *options, "exports.exact"]) == 0
+        with (tmp_path / "e.jsonl").open("a") as file:
+            file.write('{"_id": 2, "at": {"$timestamp": {"t": 0, "i": 0}}}')
+        assert run(["import", str(tmp_path / "e.jsonl"), *options, "exports.again"]) == 0
+        first, second = database.again.find(sort=[("_id", 1)])
+        assert (first, second["at"]) == (database.exact.find_one({"old": {"$type": "undefined"}}), Timestamp(0, 0))
+        assert database.again.count_documents({"old": {"$type": "undefined"}}) == 1
     assert run(["export", str(tmp_path / "none.jsonl"), *options, "exports.misspelt"]) == 2
     assert not (tmp_path / "none.jsonl").exists()

@@ -113,7 +113,7 @@ def test_json_keeps_all_types_also_in_a_long_line(monkeypatch: pytest.MonkeyPatc
         "times": [datetime(2027, 1, 5, 9, 12, 44, 120_000), datetime(1, 1, 1), bson.DatetimeMS(2**62)],
         "others": [b"\xff", bson.Binary(bytes(16), 4), bson.Regex("^a", "i"), bson.Timestamp(1, 2), None, "ñ\n"],
     }
-    content = b"".join(write_documents([document], Format.jsonl))
+    content = b"".join(write_documents([document], Format.jsonl, print))
     found, wrong = read(content + b'{"_id": {"$oid": "5f1d"}}\n', Format.jsonl)[0]
     assert bson.encode(found) == bson.encode(document)
     assert wrong["fault"].startswith("no valid document")
@@ -121,7 +121,7 @@ def test_json_keeps_all_types_also_in_a_long_line(monkeypatch: pytest.MonkeyPatc
 
 def test_csv_has_a_column_for_each_field_and_guards_formulas() -> None:
     given = [{"_id": 1, "=name": "=1+1", "n": -2.5}, {"_id": 2, "tags": ["a"], "at": datetime(2027, 1, 5)}]
-    exact, guarded = (b"".join(write_documents(given, form)) for form in (Format.csv, Format.spreadsheet))
+    exact, guarded = (b"".join(write_documents(given, form, print)) for form in (Format.csv, Format.spreadsheet))
     assert exact == b'_id,=name,n,tags,at\r\n1,=1+1,-2.5,,\r\n2,,,"[""a""]",2027-01-05T00:00:00.000Z\r\n'
     assert guarded.decode() == "\ufeff" + exact.decode().replace("=", "'\u2060=")
     assert read(guarded) == read(exact)
@@ -132,7 +132,7 @@ def test_csv_has_a_column_for_each_field_and_guards_formulas() -> None:
 @pytest.mark.parametrize("text", ["1,300", f"{GUARD}a;{GUARD}", "\x10b=1", f"\x10{GUARD}a", "a\n=1"])
 def test_csv_restores_text(form: Format, text: str) -> None:
     given = [{"_id": text, "formula": "=1+1", "same": text}]
-    assert read(b"".join(write_documents(given, form)))[0] == given
+    assert read(b"".join(write_documents(given, form, print)))[0] == given
 
 
 @pytest.mark.parametrize(

@@ -35,7 +35,7 @@ from zkv.files.row import (
     long_line,
 )
 
-_FIELD_CHARACTERS_MAX = 2 * limits.VALUE_BYTES_MAX
+FIELD_CHARACTERS_MAX = 2 * limits.VALUE_BYTES_MAX
 _EXACT_TEXT = EXACT.decode()
 _EXACT_GUARDED = _EXACT_TEXT[0] + GUARD
 _CHARACTER_BYTES_MAX = 4
@@ -111,7 +111,7 @@ def read_csv(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
     A row has a key and a value. With `reading.key`, that column is the key, and the others become a JSON object. Raises
     InvalidRequest if the file as a whole is ambiguous.
     """
-    csv.field_size_limit(_FIELD_CHARACTERS_MAX)
+    csv.field_size_limit(FIELD_CHARACTERS_MAX)
     head, layout = source.peek(), csv_layout(source, reading)
     if reading.key is None and reading.header is None:
         check_title(head, b",;\t", "delete it, or use --no-header to import it")

@@ -3,9 +3,8 @@
 import csv
 import io
 import json
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from datetime import datetime
 from tempfile import SpooledTemporaryFile
 from typing import IO, Any, BinaryIO, Final, NamedTuple
 
@@ -84,31 +83,57 @@ def read_documents(
         yield (line._replace(document=nested(line.document, paths)) for line in flat) if paths else flat
 
 
-def write_documents(documents: Iterable[Document], form: Format) -> Iterator[bytes]:
+def write_documents(documents: Iterable[Document], form: Format, tell: Callable[[str], None]) -> Iterator[bytes]:
     """Encode the documents as jsonl or csv, and yield the lines. Raises InvalidRequest for tsv.
 
-    A csv file has a column for each field of any document, so all documents are read before its header is yielded.
+    At the end, `tell` gets what an import would not restore, and the options that it needs for a csv file.
     """
+    from zkv.files.extended_json import extended_json
+
     if form is Format.tsv:
         raise InvalidRequest("documents need named fields", advice="use a csv file with a header, or --format jsonl")
+    remarks = _Remarks()
     if form is Format.jsonl:
-        yield from (extended_json(document).encode() + b"\n" for document in documents)
-        return
-    names: dict[str, None] = {}
+        yield from (extended_json(one, remarks.add).encode() + b"\n" for one in remarks.following(documents))
+    else:
+        yield from _csv_lines(remarks.following(documents), form, remarks.add, tell)
+    for text, identifier in remarks.first_ids.items():
+        tell(f"{text}; the first such document has the _id {extended_json(identifier)}")
+
+
+class _Remarks:
+    """Keeps each remark on the exported documents once, with the `_id` of the first one that it applies to."""
+
+    def __init__(self) -> None:
+        self.first_ids: dict[str, object] = {}
+        self._current: Document = {}
+
+    def following(self, documents: Iterable[Document]) -> Iterator[Document]:
+        for document in documents:
+            self._current = document
+            yield document
+
+    def add(self, text: str) -> None:
+        self.first_ids.setdefault(text, self._current.get("_id"))
+
+
+def _csv_lines(
+    documents: Iterable[Document], form: Format, remark: Callable[[str], None], tell: Callable[[str], None]
+) -> Iterator[bytes]:
+    """A csv file has a column for each field of any document, so all documents are read before its header."""
+    from zkv.files.exported_columns import ExportedColumns
+
+    columns = ExportedColumns(remark)
     with SpooledTemporaryFile(_MEMORY_BYTES_MAX) as spool:
         for document in documents:
-            names |= dict.fromkeys(document)
-            spool.write(json.dumps({name: _cell(value) for name, value in document.items()}).encode() + b"\n")
-        if names:
-            yield (BYTE_ORDER_MARK if form is Format.spreadsheet else b"") + _csv_line(list(names), form)
+            spool.write(json.dumps(columns.cells(document)).encode() + b"\n")
+        if not (names := list(columns.places)):
+            return
+        yield (BYTE_ORDER_MARK if form is Format.spreadsheet else b"") + _csv_line(names, form)
         yield from (_csv_line([row.get(name, "") for name in names], form) for row in _spooled(spool))
-
-
-def extended_json(value: object) -> str:
-    """Encode a value as relaxed Extended JSON, except that an Int64 is written as `$numberLong` to keep its type."""
-    from bson import json_util
-
-    return json_util.dumps(_with_long_numbers(value), ensure_ascii=False)
+    tell(f"to restore the types, import the file with: {columns.import_options()}")
+    for loss in columns.losses():
+        tell(f"{loss}; --format jsonl keeps it")
 
 
 def _naming_a_wrapper(lines: Iterator[Line], tell: Callable[[str], None]) -> Iterator[Line]:
@@ -169,15 +194,13 @@ def _of_cells(line: DocumentLine, columns: _Columns) -> DocumentLine:
 
 
 def _of_json(line: Line) -> DocumentLine:
-    from bson import DatetimeConversion, json_util
-    from bson.errors import BSONError
+    from zkv.files.extended_json import parse_json
 
     if line.fault:
         return DocumentLine(line.number, {}, line.fault)
-    options = json_util.JSONOptions(datetime_conversion=DatetimeConversion.DATETIME_AUTO)
     try:
-        document = json_util.loads(line.value.decode(), json_options=options)
-    except (ValueError, TypeError, LookupError, ArithmeticError, RecursionError, BSONError) as error:
+        document = parse_json(line.value.decode())
+    except ValueError as error:
         return DocumentLine(line.number, {}, f"no valid document: {error}")
     if not isinstance(document, dict):
         return DocumentLine(line.number, {}, "the line is no JSON object")
@@ -197,27 +220,6 @@ def _with_id(line: DocumentLine, key: str | None) -> DocumentLine:
     if key != "_id" and "_id" in document:
         return DocumentLine(number, {}, f"the document has an `_id` already, which `{key}` would replace: omit --key")
     return DocumentLine(number, {"_id": document.pop(key), **document})
-
-
-def _with_long_numbers(value: object) -> object:
-    from bson import Int64
-
-    if isinstance(value, Mapping):
-        return {name: _with_long_numbers(one) for name, one in value.items()}
-    if isinstance(value, list):
-        return [_with_long_numbers(one) for one in value]
-    return {"$numberLong": str(int(value))} if isinstance(value, Int64) else value
-
-
-def _cell(value: object) -> str:
-    from bson import Decimal128, ObjectId
-
-    if value is None:
-        return ""
-    if isinstance(value, datetime):
-        return value.isoformat(timespec="milliseconds") + "Z"
-    is_plain = isinstance(value, str | int | float | ObjectId | Decimal128) and not isinstance(value, bool)
-    return str(value) if is_plain else extended_json(value)
 
 
 def _csv_line(cells: list[str], form: Format) -> bytes:

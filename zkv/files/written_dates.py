@@ -15,24 +15,46 @@ _WRITTEN: Final = re.compile(
     r" ?(?P<half>am|pm)? ?(?:z|utc|gmt)?(?P<offset>[-+][0-9:]+)?)?"
 )
 _COMPACT: Final = re.compile(r"(?:19|20)[0-9]{6}(?:T.+)?")  # with other centuries, 01021203 would be a date
+_FIRST_YEAR: Final = re.compile(r"@([1-9][0-9]{3})\Z")
 
 
 def read_date(text: str, form: str) -> datetime:
     """Return the time in UTC, which is also the zone of a text without one. Raises ValueError and OverflowError.
 
-    `form` is a format of `strptime`, or one of ORDERS. An order matters only for a text such as 01/02/2024.
+    `form` is a format of `strptime`, or one of ORDERS. An order matters only for a text such as 01/02/2024. After a
+    format with a year of two digits, `@1930` says that the years are 1930 to 2029.
     """
     text = " ".join(text.split())
-    found = _in_order(text, form) if form in ORDERS else datetime.strptime(text, form)
+    found = _in_order(text, form) if form in ORDERS else _in_format(text, form)
     return found.astimezone(UTC) if found.tzinfo else found.replace(tzinfo=UTC)
 
 
 def is_date_form(form: str) -> bool:
     """Whether `read_date` takes this form. A format needs a year. It cannot have %Z, which `strptime` ignores."""
-    sample = datetime(2001, 2, 3, tzinfo=UTC)
+    pattern = _FIRST_YEAR.sub("", form)
     with suppress(ValueError, re.error):
-        return form in ORDERS or ("%Z" not in form and read_date(sample.strftime(form), form).year == sample.year)
+        if pattern != form and not guesses_century(pattern):
+            return False
+        return form in ORDERS or ("%Z" not in form and _year_after_reading(2001, pattern) == 2001)
     return False
+
+
+def guesses_century(form: str) -> bool:
+    """Whether the form has a year of two digits and no first year. Its years are then 1969 to 2068."""
+    return form not in ORDERS and not _FIRST_YEAR.search(form) and _year_after_reading(1901, form) != 1901
+
+
+def _year_after_reading(year: int, pattern: str) -> int:
+    return read_date(datetime(year, 2, 3, tzinfo=UTC).strftime(pattern), pattern).year
+
+
+def _in_format(text: str, form: str) -> datetime:
+    first = _FIRST_YEAR.search(form)
+    if first is None:
+        return datetime.strptime(text, form)
+    pattern, first_year = form[: first.start()], int(first[1])
+    year = first_year + (datetime.strptime(text, pattern).year - first_year) % 100
+    return datetime.strptime(f"{text} {year}", f"{pattern} %Y")  # the last year counts
 
 
 def _in_order(text: str, order: str) -> datetime:

@@ -19,9 +19,11 @@ from zkv.core.formats import apps
 from zkv.core.formats.queues import LEASE
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.errors import ConditionFailed, InvalidRequest
-from zkv.files.documents import write_documents
+from zkv.files.documents import Document, write_documents
 from zkv.files.formats import Format, write_long_row, write_row
 from zkv.files.formula_guards import BYTE_ORDER_MARK
+
+_BATCH = 1_000
 
 
 def export_rows(
@@ -79,13 +81,27 @@ def export_rows(
 
 def _export_documents(path: str, form: Format, namespace: str, address: str, timeout_s: float) -> None:
     name, collection = collection_of(namespace)
+    notes: list[str] = []
     with o.connected(address, timeout_s) as client:
-        database = client.documents(name)
-        if collection not in database.list_collection_names():
+        if collection not in client.documents(name).list_collection_names():
             raise InvalidRequest(f"there is no collection {namespace!r}", advice="check its name")
         with writing(path) as target, progress("documents exported", None, None) as report:
-            target.writelines(write_documents(counted(database[collection].find(), report), form))
+            documents = counted(_exact_documents(client, name, collection), report)
+            target.writelines(write_documents(documents, form, notes.append))
             target.flush()
+    for text in notes:
+        note(f"zkv: {text}")
+
+
+def _exact_documents(client: zkv.Client, database: str, collection: str) -> Iterator[Document]:
+    """Yield the documents with the parts that `find` would convert, such as symbols."""
+    from zkv.client.documents import new_store, run
+    from zkv.documents.store.layout.collection import Namespace
+    from zkv.documents.store.layout.exact_bson import exact_documents
+
+    cursor = run(client.ask, new_store().find(Namespace(database, collection)))
+    while not cursor.is_exhausted:
+        yield from exact_documents(run(client.ask, cursor.next_batch(_BATCH)))
 
 
 def _export_rdb(path: str, address: str, timeout_s: float) -> None:

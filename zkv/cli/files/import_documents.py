@@ -10,7 +10,7 @@ from zkv.cli import options as o
 from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import data_output, note, print_json
 from zkv.errors import InvalidRequest, ZkvError
-from zkv.files.documents import DocumentLine, extended_json
+from zkv.files.documents import DocumentLine
 
 _BATCH: Final = 1_000
 _DRY_RUN_ROWS: Final = 10
@@ -47,7 +47,7 @@ def import_documents(
 
     stored = 0
     errors: list[tuple[int, str]] = []
-    unread, store = iter(lines), new_store()
+    unread, store = iter(lines), new_store().keeping_timestamps()
     interruption = InterruptFlag()
     try:
         with o.connected(address, timeout_s) as client, interruption:
@@ -71,6 +71,8 @@ def import_documents(
 
 def _show(lines: Iterable[DocumentLine]) -> None:
     """Print the documents as Extended JSON for a dry run. Invalid lines go to stderr, and make the exit code 1."""
+    from zkv.files.extended_json import extended_json
+
     output, has_fault = data_output(), False
     for line in lines:
         if line.fault:

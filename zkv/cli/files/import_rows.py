@@ -83,7 +83,7 @@ TypeOption = Annotated[
     typer.Option(
         "--type",
         metavar="COLUMN=TYPE",
-        help="With --documents: the type of a csv column: int, float, decimal, bool, date or uuid.",
+        help="With --documents: a csv column's type: int, long, float, decimal, bool, date, uuid, objectid or json.",
     ),
 ]
 NullOption = Annotated[

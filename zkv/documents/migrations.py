@@ -92,7 +92,7 @@ class _Rules:
                 document = _changed(migration, document)
                 done.append(migration)
             before, document = document, self._in_form(document)
-            has_new_form = has_new_form or encode(document) != encode(before)
+            has_new_form = has_new_form or (document is not before and encode(document) != encode(before))
             if self._first_match(document) is None:
                 break
         if not done and not has_new_form:

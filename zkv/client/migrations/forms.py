@@ -40,7 +40,7 @@ def in_form(models: Sequence[Declaration[Any]], document: Document, kept: set[st
 
 def require_equal_names(models: Sequence[Declaration[Any]], document: Document) -> None:
     """Raise Rejected if the old name of a field may have its last write, which a migration could discard."""
-    for model in models:
+    for model in [one for one in models if one.form.own_renames]:
         for name, old in _unread_in_object(model.mapping.values(), document, model.mapping.fields):
             readers = [one for one in models if _reads(one, document)]
             if model in readers or not readers:

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Callable
-from functools import lru_cache
+from functools import lru_cache, partial
 from importlib import import_module
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from pathlib import PurePath
@@ -29,6 +29,11 @@ def build(kind: Any, plain: Any) -> Any:
     return value
 
 
+def builder(kind: Any) -> Callable[[Any], Any]:
+    """Return `build` for this type."""
+    return partial(_validated, _adapter(kind).validator) if is_pydantic(kind) else partial(build, kind)
+
+
 def _unknown_to_msgspec(kind: Any, plain: Any) -> Any:
     own = get_origin(kind) or kind
     if hasattr(own, "__get_pydantic_core_schema__"):
@@ -40,8 +45,12 @@ def _unknown_to_msgspec(kind: Any, plain: Any) -> Any:
 
 def by_pydantic(kind: Any, plain: Any) -> Any:
     """Validate a value. The mode is never strict, because BSON has arrays for sets and tuples, and text for URLs."""
+    return _validated(_adapter(kind), plain)
+
+
+def _validated(validator: Any, plain: Any) -> Any:
     try:
-        return _adapter(kind).validate_python(plain, strict=False, by_name=True, by_alias=False)
+        return validator.validate_python(plain, strict=False, by_name=True, by_alias=False)
     except import_module("pydantic").ValidationError as error:  # its text quotes the value, which can be private
         raise ValueError(str(validation_error(error))) from None
 

@@ -35,6 +35,8 @@ class Conversion:
         mapping, name = self._mapping, type(model).__name__
         fields = [one for one in mapping.fields if one.stored != "_id"]
         read = self._as_stored(model)
+        if not failing and encode({name: stored.get(name) for name in read}) == encode(read):
+            return stored
         read |= self._values.store_fields(model, [one for one in fields if one in failing], name)
         fields = [one for one in fields if one in failing or not _is_same(stored.get(one.stored), read.get(one.stored))]
         if not fields:

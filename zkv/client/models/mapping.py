@@ -8,7 +8,7 @@ from uuid import UUID, uuid4
 
 from bson import Binary, ObjectId
 
-from zkv.client.models.building import build, by_either_library
+from zkv.client.models.building import builder, by_either_library
 from zkv.client.models.kinds import stored_by_others
 from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_root_model
 from zkv.client.models.undeclared import declared_fields
@@ -247,11 +247,17 @@ class ModelMapping(Generic[M]):
 
     def load(self, document: Document) -> M:
         """Do what `read` does, but raise the errors of the model's library and validators."""
-        fields = dict(document)
-        if (identity := fields.pop("_id", _MISSING)) is not _MISSING and self.id is not None:
-            fields[self.id.stored] = identity
-        model: M = build(self.model, Values(self.times, self.fields_of).load_fields(fields, self.model))
+        loaded = self._load_fields(document)  # the first call also completes a model with forward references
+        model: M = self._build(loaded)
         return model
+
+    @cached_property
+    def _load_fields(self) -> Callable[[Document], Any]:
+        return self.values().loader.of_documents(self.model, "" if self.id is None else self.id.stored).load
+
+    @cached_property
+    def _build(self) -> Callable[[Any], Any]:
+        return builder(self.model)
 
 
 def _not_kept(before: Any, after: Any, read: Any, place: str) -> str:

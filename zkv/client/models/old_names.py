@@ -78,12 +78,16 @@ def without_copies(stored: Document, old_names: Iterable[str]) -> Document:
     return {name: one for name, one in stored.items() if name not in removed}
 
 
-def without_unused_marks(stored: Any) -> Any:
-    """Return a value without the marks whose old name has been removed, at any depth."""
+def without_unused_marks(stored: Document) -> Any:
+    """Return a document without the marks whose old name has been removed, at any depth."""
+    return _without_unused_marks(stored) if _MARK.encode() in encode(stored) else stored
+
+
+def _without_unused_marks(stored: Any) -> Any:
     if isinstance(stored, list):
-        return list(map(without_unused_marks, stored))
+        return list(map(_without_unused_marks, stored))
     if isinstance(stored, dict):
-        return {name: without_unused_marks(one) for name, one in stored.items() if name.removeprefix(_MARK) in stored}
+        return {name: _without_unused_marks(one) for name, one in stored.items() if name.removeprefix(_MARK) in stored}
     return stored
 
 

@@ -2,7 +2,7 @@
 
 import dataclasses
 from collections.abc import Callable, Collection, Iterator, Mapping
-from datetime import date, datetime, timedelta
+from datetime import date, datetime
 from enum import Enum
 from functools import cached_property, lru_cache, partial
 from types import NoneType, UnionType
@@ -18,7 +18,6 @@ _MARKERS: Final = {
     **dict.fromkeys(("PastDate", "FutureDate"), date),
     **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime),
 }
-_AS_STORED: Final = frozenset((str, int, float, bool, bytes, ObjectId, NoneType))
 
 
 class Refused(ValueError):
@@ -119,11 +118,6 @@ class Shape:
         """Whether None is an alternative."""
         kinds = [kind for annotation in self.annotations for kind, _ in _options(annotation)]
         return NoneType in kinds or object in kinds or None in self.choices
-
-    @cached_property
-    def loaded_as_stored(self) -> frozenset[object]:
-        """The classes of the BSON values that a read takes as they are."""
-        return frozenset() if self.choices or self.only is timedelta else _AS_STORED
 
     @cached_property
     def stored_as_given(self) -> frozenset[object]:

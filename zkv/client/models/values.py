@@ -1,11 +1,8 @@
-"""Converts values to those of BSON and back.
+"""Converts values to those of BSON, and by `loading` back.
 
-A value is stored by its own class, so it has the same form in a document, a filter and an update. It is loaded by the
-shape of its field, because BSON has one type for dates and datetimes, and one for all models.
+A value is stored by its own class, so it has the same form in a document, a filter and an update.
 """
 
-import dataclasses
-import logging
 import re
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
@@ -14,16 +11,16 @@ from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal, DecimalException
 from enum import Enum
 from functools import lru_cache
+from types import NoneType
 from typing import Any, Final, Literal, TypeAlias
 from uuid import UUID
 
 import msgspec
-from bson import Binary, Decimal128, Int64, ObjectId
-from bson.binary import UUID_SUBTYPE
+from bson import Binary, Decimal128, ObjectId
 from bson.errors import InvalidId
 
 from zkv.client.models.building import STORED_AS_TEXT, build, by_either_library
-from zkv.client.models.old_names import held_names, require_unchanged_copies
+from zkv.client.models.loading import Loader
 from zkv.client.models.shapes import (
     ANY,
     Field,
@@ -31,18 +28,18 @@ from zkv.client.models.shapes import (
     Shape,
     fields_in,
     is_model,
-    is_pydantic,
     is_root_model,
     is_url,
 )
 from zkv.client.models.text_forms import is_stored_as_text
 from zkv.core.client.codec_diagnosis import changed_part
+from zkv.documents.scalars.numbers import LONG_MAX, LONG_MIN
 from zkv.documents.store.layout.bson_codec import decode, encode
-from zkv.documents.values.decimals import as_decimal, as_decimal128
+from zkv.documents.values.decimals import as_decimal128
 from zkv.documents.values.order import sort_key
 
 Times: TypeAlias = Literal["exact", "utc", "naive"]
-_log: Final = logging.getLogger("zkv.models")
+_AS_GIVEN: Final = frozenset((NoneType, str, bool, float, bytes))
 _FROM_TEXT: Final[dict[type, Any]] = {
     UUID: UUID,
     ObjectId: ObjectId,
@@ -78,75 +75,30 @@ class Values:
 
     def store(self, value: Any, shape: Shape, place: str) -> Any:
         """Return the BSON value of `value`. Raises Refused, which names the `place`."""
-        value = parsed(value, shape, place, self.respells)
-        if value is None or type(value) in (str, bool, float, bytes):
+        kind: Any = type(value)
+        if kind is str or kind is float:
+            value = parsed(value, shape, place, self.respells)
+            kind = type(value)
+        if kind in _AS_GIVEN:
             return value
-        if type(value) in (int, ObjectId):
-            return _store_scalar(value, place)
-        if isinstance(value, Enum):
-            return self.store(value.value, ANY, place)
-        if isinstance(value, datetime):
-            return self._store_time(value, place)
-        if isinstance(value, list | tuple | deque):
-            return [self.store(one, shape.item(at), f"{place}.{at}") for at, one in enumerate(value)]
-        if isinstance(value, set | frozenset):
-            return StoredSet(sorted((self.store(one, shape.items, place) for one in value), key=sort_key))
-        if is_model(type(value)):
-            return self._store_model(value, place)
-        if isinstance(value, Mapping):
-            return self._store_entries(value, shape, place)
-        if hasattr(value, "get_secret_value"):
-            return self.store(value.get_secret_value(), ANY, place)
-        return _store_scalar(value, place)
+        return _storer_of(kind)(self, value, shape, place)
 
     def load(self, stored: Any, shape: Shape) -> Any:
         """Return a decoded BSON value as the input from which `build` makes a value of this shape."""
-        if shape.choices and not shape.allows(type(stored)):
-            for choice in shape.choices:
-                if sort_key(self.store(choice, ANY, "an enum")) == sort_key(stored):
-                    return choice
-        if type(stored) in shape.loaded_as_stored:
-            return stored
-        if isinstance(stored, dict):
-            return self._load_object(stored, shape)
-        if isinstance(stored, list):
-            return [self.load(one, shape.item(at)) for at, one in enumerate(stored)]
-        if isinstance(stored, datetime):
-            if shape.allows(date) and not shape.allows(datetime) and stored.time() == time():
-                return stored.date()
-            return stored if self.times == "naive" else stored.replace(tzinfo=UTC)
-        if isinstance(stored, Decimal128):
-            return stored if shape.allows(Decimal128) else as_decimal(stored)
-        if isinstance(stored, Binary) and stored.subtype == UUID_SUBTYPE and not shape.allows(Binary):
-            return stored.as_uuid()
-        if shape.only is timedelta and isinstance(stored, int | float):
-            return timedelta(seconds=stored)
-        return int(stored) if isinstance(stored, Int64) and not shape.allows(Int64) else stored
+        return self.loader.load(stored, shape)
 
     def load_fields(self, stored: Mapping[str, Any], kind: Any) -> dict[str, Any]:
         """Return the input for a model of this class. Unknown fields stay, so that the class decides about them."""
-        others, loaded = dict(stored), {}
-        for field in self.fields_of(kind):
-            if field.stored in others:
-                one = others.pop(field.stored)
-                loaded[field.argument] = (
-                    one if type(one) in field.shape.loaded_as_stored else self.load(one, field.shape)
-                )
-        if not others:
-            return loaded
-        for field in self.fields_of(kind):
-            if field.other_names and field.stored != "_id" and (held := held_names(stored, field)):
-                require_unchanged_copies(stored, field)
-                if held[0] != field.stored:
-                    loaded[field.argument] = self.load(stored[held[0]], field.shape)
-                others = {name: one for name, one in others.items() if name not in held}
-                for name in others.keys() & field.other_names:
-                    _warn_of_two_names(kind.__name__, held[0], name)
-        return {name: self.load(one, ANY) for name, one in others.items()} | loaded
+        return self.loader.of_model(kind).load(stored)
 
     def model_of(self, stored: dict[str, Any], shape: Shape) -> Any:
         """Return the model of a shape that fits an object best."""
-        return min(shape.models, key=lambda one: self._misfit(stored, one)) if shape.models[1:] else shape.models[0]
+        return self.loader.model_of(stored, shape) if shape.models[1:] else shape.models[0]
+
+    @property
+    def loader(self) -> Loader:
+        """What loads the values."""
+        return _loader(self.times, self.fields_of)
 
     def require_equal(self, given: Any, read: Any, place: str) -> None:
         """Raise Refused unless a value that was stored is read as it was given, apart from the adjusted times."""
@@ -154,7 +106,23 @@ class Values:
             advice = "annotate the field with the class of its value, and let validators keep a valid value"
             raise Refused(f"a read would return {change}", advice)
 
-    def _store_time(self, value: datetime, place: str) -> datetime:
+    def _store_member(self, value: Enum, _: Shape, place: str) -> Any:
+        return self.store(value.value, ANY, place)
+
+    def _store_items(self, value: Any, shape: Shape, place: str) -> list[Any]:
+        return [self.store(one, shape.item(at), f"{place}.{at}") for at, one in enumerate(value)]
+
+    def _store_set(self, value: Any, shape: Shape, place: str) -> StoredSet:
+        return StoredSet(sorted((self.store(one, shape.items, place) for one in value), key=sort_key))
+
+    def _store_other(self, value: Any, _: Shape, place: str) -> Any:
+        if hasattr(value, "get_secret_value"):
+            return self.store(value.get_secret_value(), ANY, place)
+        return _store_scalar(value, place)
+
+    def _store_time(self, value: datetime, _: Shape, place: str) -> datetime:
+        if value.tzinfo is UTC and self.times != "naive" and not (value.microsecond % 1_000 or value.fold):
+            return datetime.combine(value, value.time())
         offset = value.utcoffset()
         if offset is None and self.times != "naive":
             advice = 'use `datetime.now(UTC)`, or open the collection with times="naive"'
@@ -178,7 +146,7 @@ class Values:
         for field in fields:
             is_tag = is_struct and field.name not in model.__struct_fields__
             value = model.__struct_config__.tag if is_tag else getattr(model, field.name)
-            if type(value) in field.shape.stored_as_given:
+            if type(value) in field.shape.stored_as_given or (type(value) is int and LONG_MIN <= value <= LONG_MAX):
                 stored[field.stored] = value
             elif value is not msgspec.UNSET:
                 inner = f"{place}.{field.name}"
@@ -188,7 +156,7 @@ class Values:
                     stored[field.stored] = self.store(_serialized(model, field.name, refused), field.shape, inner)
         return stored
 
-    def _store_model(self, model: Any, place: str) -> Any:
+    def _store_model(self, model: Any, _: Shape, place: str) -> Any:
         stored = self.store_fields(model, fields_in(type(model)), place)
         if is_root_model(type(model)):
             return stored["root"]
@@ -205,22 +173,25 @@ class Values:
             stored[found[0]] = self.store(value, found[1], f"{place}.{name}")
         return stored
 
-    def _load_object(self, stored: dict[str, Any], shape: Shape) -> Any:
-        if not shape.models:
-            return {name: self.load(one, shape.entries) for name, one in stored.items()}
-        kind = self.model_of(stored, shape)
-        loaded = self.load_fields(stored, kind)
-        # The library of the enclosing model may not know these classes, or not run their validators.
-        if issubclass(kind, msgspec.Struct) or (is_pydantic(kind) and dataclasses.is_dataclass(kind)):
-            return build(kind, loaded)
-        return loaded
 
-    def _misfit(self, stored: dict[str, Any], kind: Any) -> tuple[int, int]:
-        """Rank a model of a union by its wrong tags, and then by its missing and surplus fields."""
-        fields = fields_in(kind)
-        tags = [one for one in fields if one.shape.choices and stored.get(one.stored) is not None]
-        wrong = sum(self.load(stored[one.stored], one.shape) not in one.shape.choices for one in tags)
-        return wrong, len(stored.keys() ^ {one.stored for one in fields})
+@lru_cache(1_024)
+def _storer_of(kind: type) -> Callable[[Values, Any, Shape, str], Any]:
+    """Choose how the values of a class are stored."""
+    if kind is Decimal:
+        return lambda _, value, __, place: _store_decimal(value, place)
+    if kind in (int, ObjectId, UUID):
+        return lambda _, value, __, place: _store_scalar(value, place)
+    if issubclass(kind, Enum):
+        return Values._store_member
+    if issubclass(kind, datetime):
+        return Values._store_time
+    if issubclass(kind, list | tuple | deque):
+        return Values._store_items
+    if issubclass(kind, set | frozenset):
+        return Values._store_set
+    if is_model(kind):
+        return Values._store_model
+    return Values._store_entries if issubclass(kind, Mapping) else Values._store_other
 
 
 class WrittenValues(Values):
@@ -261,10 +232,9 @@ class ShownValues(Values):
         return stored
 
 
-@lru_cache(256)
-def _warn_of_two_names(model: str, used: str, other: str) -> None:
-    advice = "`zkv migrate --check` lists the documents in which they differ"
-    _log.warning("%s reads `%s` and ignores `%s`, which can have different values; %s", model, used, other, advice)
+@lru_cache(64)
+def _loader(times: Times, fields_of: Callable[[Any], list[Field]]) -> Loader:
+    return Loader(times == "naive", fields_of, lambda choice: Values(times).store(choice, ANY, "an enum"))
 
 
 def parsed(value: Any, shape: Shape, place: str, respells: bool) -> Any:
@@ -289,16 +259,12 @@ def parsed(value: Any, shape: Shape, place: str, respells: bool) -> Any:
 
 
 def _store_scalar(value: Any, place: str) -> Any:
-    if isinstance(value, int) and not -(2**63) <= value < 2**63:
+    if isinstance(value, int) and not LONG_MIN <= value <= LONG_MAX:
         raise Refused(f"{place} is an int of more than 64 bits", "make the field a Decimal or a str")
     if isinstance(value, int | float | str | bytes | re.Pattern) or type(value).__module__.startswith("bson."):
         return value
     if isinstance(value, Decimal):
-        try:
-            return as_decimal128(value)
-        except DecimalException:
-            what = f"{place} does not fit a Decimal128, which has 34 digits"
-            raise Refused(what, "round it with `quantize`, or make the field a str") from None
+        return _store_decimal(value, place)
     if isinstance(value, UUID):
         return Binary.from_uuid(value)
     if isinstance(value, date):
@@ -311,6 +277,14 @@ def _store_scalar(value: Any, place: str) -> Any:
         return str(value)
     advice = "give a pydantic field a serializer and a validator, and use the serialized value in queries"
     raise _NoBsonType(f"BSON has no type for {place} ({type(value).__name__})", advice)
+
+
+def _store_decimal(value: Decimal, place: str) -> Decimal128:
+    try:
+        return as_decimal128(value)
+    except DecimalException:
+        what = f"{place} does not fit a Decimal128, which has 34 digits"
+        raise Refused(what, "round it with `quantize`, or make the field a str") from None
 
 
 def _serialized(model: Any, name: str, refused: Refused) -> Any:

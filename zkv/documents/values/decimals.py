@@ -15,6 +15,7 @@ _BIASED_MAX: Final = 12_287  # above it, the exponent's first two bits mark a sp
 _COEFFICIENTS: Final = 10**34
 _COEFFICIENT_BITS: Final = (1 << 113) - 1
 _LOW_BITS: Final = (1 << 64) - 1
+_NOT_EXPONENT: Final = 1 << 63 | (1 << 49) - 1  # in the high half; usual amounts have none of these bits
 _EXACT: Final = decimal.Context(
     decimal.MAX_PREC, decimal.ROUND_HALF_EVEN, decimal.MIN_EMIN, decimal.MAX_EMAX, 1, 0, [], []
 )
@@ -33,7 +34,10 @@ def decimal_of_bits(content: bytes) -> Decimal:
 
 def as_decimal(value: Decimal128) -> Decimal:
     """Return what `value.to_decimal()` returns."""
-    return decimal_of_bits(value.bid)
+    high, low = value.__getstate__()
+    if high & _NOT_EXPONENT or high >> 49 > _BIASED_MAX:
+        return decimal_of_bits(value.bid)
+    return _scaled(low, (high >> 49) - _BIAS)
 
 
 def as_decimal128(value: Decimal) -> Decimal128:

@@ -1,0 +1,226 @@
+"""Converts decoded BSON to the input from which `build` makes a model, in one pass.
+
+A value is loaded by the shape of its field, because BSON has one type for dates and datetimes, and one for all models.
+What a value needs follows from its shape and its class. So that is decided once for each set of names and classes that
+objects of a model have, and the values that need nothing are not visited.
+"""
+
+import dataclasses
+import logging
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from datetime import UTC, date, datetime, time, timedelta
+from functools import lru_cache, partial
+from typing import Any, Final, NamedTuple, TypeAlias
+from uuid import UUID
+
+import msgspec
+from bson import Binary, Decimal128, Int64
+from bson.binary import UUID_SUBTYPE
+
+from zkv.client.models.building import build
+from zkv.client.models.old_names import held_names, require_unchanged_copies
+from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_pydantic
+from zkv.documents.values.decimals import as_decimal
+from zkv.documents.values.order import sort_key
+
+Convert: TypeAlias = Callable[[Any], Any] | None  # None: the value is taken as it is stored
+_log: Final = logging.getLogger("zkv.models")
+_PLANS_MAX: Final = 1_024  # of one model; optional and extra fields can make any number
+_MIDNIGHT: Final = time()
+
+
+class Loader:
+    """Loads the values of all collections with equal options.
+
+    `fields_of` lists the fields of a model, and `store` gives the BSON value of an enum or a literal.
+    """
+
+    def __init__(self, is_naive: bool, fields_of: Callable[[Any], list[Field]], store: Callable[[Any], Any]) -> None:
+        self._is_naive, self._store = is_naive, store
+        self.fields_of = fields_of
+        self.of_model: Callable[[Any], ObjectLoader] = lru_cache(1_024)(partial(ObjectLoader, self))
+        self.of_documents: Callable[[Any, str], ObjectLoader] = lru_cache(1_024)(partial(ObjectLoader, self))
+
+    def load(self, stored: Any, shape: Shape) -> Any:
+        """Load a single value."""
+        convert = self.converter(shape, type(stored))
+        return stored if convert is None else convert(stored)
+
+    def converter(self, shape: Shape, kind: type) -> Convert:
+        """Decide what the stored values of this class need."""
+        convert = self._by_class(shape, kind)
+        if not shape.choices or shape.allows(kind):
+            return convert
+        choices = []
+        for one in shape.choices:
+            with suppress(Refused):  # no document has it
+                choices.append((self._store(one), one))
+        return _Choices(choices, convert).load
+
+    def model_of(self, stored: Mapping[str, Any], shape: Shape) -> Any:
+        """Return the model of a shape that fits an object best."""
+        return min(shape.models, key=lambda one: self._misfit(stored, one)) if shape.models[1:] else shape.models[0]
+
+    def _by_class(self, shape: Shape, kind: type) -> Convert:
+        if issubclass(kind, dict):
+            return self._of_objects(shape)
+        if issubclass(kind, list):
+            if shape.item(0) is not shape.items:  # a tuple
+                return lambda stored: [self.load(one, shape.item(at)) for at, one in enumerate(stored)]
+            return _ByClass(self, shape.items).load_items
+        if issubclass(kind, datetime):
+            as_time = None if self._is_naive else _in_utc
+            return partial(_as_date, as_time) if shape.allows(date) and not shape.allows(datetime) else as_time
+        if issubclass(kind, Decimal128):
+            return None if shape.allows(Decimal128) else as_decimal
+        if issubclass(kind, Binary):
+            return None if shape.allows(Binary) else _as_uuid
+        if shape.only is timedelta and issubclass(kind, int | float):
+            return partial(timedelta, 0)
+        return int if issubclass(kind, Int64) and not shape.allows(Int64) else None
+
+    def _of_objects(self, shape: Shape) -> Callable[[Any], Any]:
+        if not shape.models:
+            return _ByClass(self, shape.entries).load_entries
+        if shape.models[1:]:
+            return lambda stored: self._of_nested(self.model_of(stored, shape))(stored)
+        return self._of_nested(shape.models[0])
+
+    def _of_nested(self, kind: Any) -> Callable[[Any], Any]:
+        load = self.of_model(kind).load
+        # The library of the enclosing model may not know these classes, or not run their validators.
+        if issubclass(kind, msgspec.Struct) or (is_pydantic(kind) and dataclasses.is_dataclass(kind)):
+            return lambda stored: build(kind, load(stored))
+        return load
+
+    def _misfit(self, stored: Mapping[str, Any], kind: Any) -> tuple[int, int]:
+        """Rank a model of a union by its wrong tags, and then by its missing and surplus fields."""
+        fields, load = fields_in(kind), self.of_model(kind).load_field
+        tags = [one for one in fields if one.shape.choices and stored.get(one.stored) is not None]
+        wrong = sum(load(one.stored, stored[one.stored]) not in one.shape.choices for one in tags)
+        return wrong, len(stored.keys() ^ {one.stored for one in fields})
+
+
+class _Plan(NamedTuple):
+    """What the objects with certain names and classes need. A name of None leaves its value out."""
+
+    names: list[str | None] | None  # in the input; None if they are the stored ones
+    steps: list[tuple[str, Callable[[Any], Any]]]
+    leaves_out: bool
+    has_old_names: bool
+
+
+class ObjectLoader:
+    """Loads the objects of one model. Unknown fields stay, so that the class decides about them.
+
+    For whole documents, `id_name` is the stored name of the field that takes `_id`, or "" if there is none.
+    """
+
+    def __init__(self, loader: Loader, kind: Any, id_name: str | None = None) -> None:
+        self._name, self._id_name = kind.__name__, id_name
+        self._fields = {one.stored: one for one in loader.fields_of(kind)}
+        self._converters = {name: _ByClass(loader, one.shape) for name, one in self._fields.items()}
+        self._of_unknown = _ByClass(loader, ANY)
+        self._renamed = [one for one in self._fields.values() if one.other_names and one.stored != "_id"]
+        self._plans: dict[tuple[Any, ...], _Plan] = {}
+
+    def load(self, stored: Any, has_own_names: bool = False) -> dict[Any, Any]:
+        """Return the input for the model. Raises Refused."""
+        key = (*stored, *map(type, stored.values()))
+        names, steps, leaves_out, has_old_names = self._plans.get(key) or self._plan(key, stored)
+        if has_old_names and not has_own_names:
+            return self.load(self._with_own_names(stored), True)
+        loaded = dict(stored) if names is None else dict(zip(names, stored.values(), strict=True))
+        for name, convert in steps:
+            loaded[name] = convert(loaded[name])
+        if leaves_out:
+            del loaded[None]
+        return loaded
+
+    def load_field(self, name: str, stored: Any) -> Any:
+        """Load the value of one field."""
+        convert = self._converters[name][type(stored)]
+        return stored if convert is None else convert(stored)
+
+    def _plan(self, key: tuple[Any, ...], stored: Mapping[str, Any]) -> _Plan:
+        own: dict[str, str | None] = {name: name for name in stored}  # the field's stored name, for each stored one
+        if self._id_name is not None and "_id" in own:
+            own = {name: None if name == self._id_name else name for name in stored} | {"_id": self._id_name or None}
+        arguments = {self._fields[one].argument for one in own.values() if one in self._fields}
+        names, steps = [], []
+        for name, value in stored.items():
+            field = self._fields.get(own[name] or "")
+            names.append(field.argument if field else None if name in arguments else own[name])
+            convert = (self._converters[field.stored] if field else self._of_unknown)[type(value)]
+            steps += [(names[-1], convert)] if convert and names[-1] is not None else []
+        has_old_names = bool(self._renamed) and not all(one is None or one in self._fields for one in own.values())
+        if len(self._plans) >= _PLANS_MAX:
+            self._plans.clear()
+        plan = self._plans[key] = _Plan(None if names == [*stored] else names, steps, None in names, has_old_names)
+        return plan
+
+    def _with_own_names(self, stored: dict[str, Any]) -> dict[str, Any]:
+        """Give each field its own name, and remove its copies. Raises Refused."""
+        renamed = stored
+        for field in self._renamed:
+            is_id = field.stored == self._id_name and "_id" in stored
+            if held := held_names(stored | {field.stored: stored["_id"]} if is_id else stored, field):
+                require_unchanged_copies(stored, field)
+                renamed = {name: one for name, one in renamed.items() if name not in held}
+                renamed |= {} if is_id else {field.stored: stored[held[0]]}
+                for name in renamed.keys() & field.other_names:
+                    _warn_of_two_names(self._name, held[0], name)
+        return renamed
+
+
+class _ByClass(dict[type, Convert]):
+    """The converter for each class of the stored values of one shape."""
+
+    def __init__(self, loader: Loader, shape: Shape) -> None:
+        self._loader, self._shape = loader, shape
+
+    def __missing__(self, kind: type) -> Convert:
+        return self.setdefault(kind, self._loader.converter(self._shape, kind))
+
+    def load_items(self, stored: list[Any]) -> list[Any]:
+        return [one if (convert := self[type(one)]) is None else convert(one) for one in stored]
+
+    def load_entries(self, stored: dict[str, Any]) -> dict[str, Any]:
+        return {name: one if (convert := self[type(one)]) is None else convert(one) for name, one in stored.items()}
+
+
+class _Choices:
+    """Finds the enum member or literal of a stored value. `otherwise` converts any other value."""
+
+    def __init__(self, choices: list[tuple[Any, Any]], otherwise: Convert) -> None:
+        self._otherwise = otherwise
+        self._by_key = {sort_key(stored): choice for stored, choice in reversed(choices)}
+        self._by_text = {stored: choice for stored, choice in reversed(choices) if type(stored) is str}
+
+    def load(self, stored: Any) -> Any:
+        if type(stored) is str:
+            return self._by_text.get(stored, stored)
+        if (key := sort_key(stored)) in self._by_key:
+            return self._by_key[key]
+        return stored if self._otherwise is None else self._otherwise(stored)
+
+
+def _in_utc(stored: datetime) -> datetime:
+    return datetime.combine(stored, stored.time(), UTC)  # `replace` takes three times as long
+
+
+def _as_date(otherwise: Convert, stored: datetime) -> Any:
+    if stored.time() == _MIDNIGHT:
+        return stored.date()
+    return stored if otherwise is None else otherwise(stored)
+
+
+def _as_uuid(stored: Binary) -> Any:
+    return UUID(int=int.from_bytes(stored)) if stored.subtype == UUID_SUBTYPE else stored
+
+
+@lru_cache(256)
+def _warn_of_two_names(model: str, used: str, other: str) -> None:
+    advice = "`zkv migrate --check` lists the documents in which they differ"
+    _log.warning("%s reads `%s` and ignores `%s`, which can have different values; %s", model, used, other, advice)

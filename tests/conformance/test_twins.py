@@ -193,10 +193,18 @@ def test_cursor_continues_where_it_is(client: Any, key: str, monkeypatch: pytest
     assert shop.copy.count_documents({}) == 2
 
 
+def test_queries_take_a_collation(client: Any, key: str) -> None:
+    users, english = client.documents(key).users, {"locale": "en"}
+    users.insert_many([{"_id": "Zoe"}, {"_id": "adam"}])
+    expected = [{"_id": "adam"}, {"_id": "Zoe"}]
+    assert users.find(sort="_id", collation=english).to_list() == expected
+    assert users.aggregate([{"$sort": {"_id": 1}}], collation=english).to_list() == expected
+
+
 def test_argument_of_pymongo_is_refused_by_name(client: Any, key: str) -> None:
     shop = client.documents(key)
     for name, call in {
-        "collation": lambda: shop.users.find({}, collation={"locale": "en"}),
+        "batch_size": lambda: shop.users.find({}, batch_size=10),
         "session": lambda: shop.users.create_index("name", session=None),
         "hint": lambda: shop.users.update_one({}, {"$set": {"a": 1}}, upsert=True, hint="a_1"),
         "capped": lambda: shop.create_collection("log", capped=True),

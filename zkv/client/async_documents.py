@@ -25,7 +25,15 @@ from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.hot_rows import of_kind
-from zkv.documents.methods import CollectionMethods, CursorReader, Projection, QueryBuilder, SortSpec, Spec
+from zkv.documents.methods import (
+    CollationSpec,
+    CollectionMethods,
+    CursorReader,
+    Projection,
+    QueryBuilder,
+    SortSpec,
+    Spec,
+)
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import TOGETHER_BYTES
 from zkv.errors import AccessDeniedError, ZkvError
@@ -198,13 +206,14 @@ class AsyncCollection(CollectionAttributes[AsyncAsk]):
         skip: int = 0,
         limit: int = 0,
         hint: str | Spec | None = None,
+        collation: CollationSpec = None,
     ) -> "AsyncFoundDocuments":
-        options = {"sort": sort, "skip": skip, "limit": limit, "hint": hint}
+        options = {"sort": sort, "skip": skip, "limit": limit, "hint": hint, "collation": collation}
         return AsyncFoundDocuments(self._scope, self._methods, filter, projection, **options)
 
     @strict
-    def aggregate(self, pipeline: Sequence[Spec]) -> "AsyncDocumentCursor":
-        return AsyncDocumentCursor(self._scope, self._pipeline_reader(pipeline))
+    def aggregate(self, pipeline: Sequence[Spec], *, collation: CollationSpec = None) -> "AsyncDocumentCursor":
+        return AsyncDocumentCursor(self._scope, self._pipeline_reader(pipeline, collation))
 
 
 @twin_of(DocumentCursor)

@@ -26,6 +26,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, refusal_for
 from zkv.documents.meter import CURRENT, Meter
 from zkv.documents.methods import (
+    CollationSpec,
     CollectionMethods,
     CursorReader,
     Projection,
@@ -223,8 +224,11 @@ class CollectionAttributes(TakesMigrations[A]):
     def _id_read(self, filter: object) -> IdRead | None:
         return self._scope.id_read(self._namespace, filter)
 
-    def _pipeline_reader(self, pipeline: Sequence[Spec]) -> CursorReader:
-        return CursorReader(lambda **options: self._methods.aggregate(pipeline, **options), self._scope.types)
+    def _pipeline_reader(self, pipeline: Sequence[Spec], collation: CollationSpec) -> CursorReader:
+        def begin(**options: Any) -> Steps[Any]:
+            return self._methods.aggregate(pipeline, collation=collation, **options)
+
+        return CursorReader(begin, self._scope.types)
 
     def _found(self, content: bytes) -> Document:
         return decode(content)
@@ -376,22 +380,23 @@ class Collection(CollectionAttributes[Ask]):
         skip: int = 0,
         limit: int = 0,
         hint: str | Spec | None = None,
+        collation: CollationSpec = None,
     ) -> "FoundDocuments":
         """Return a cursor over the documents that match `filter`, with the fields of `projection`.
 
         `skip` leaves out that many documents at the beginning. `limit` returns at most that many; 0 returns all. `hint`
-        names the index to use.
+        names the index to use. `collation` compares strings by the rules of a language, here and in the other methods.
         """
-        options = {"sort": sort, "skip": skip, "limit": limit, "hint": hint}
+        options = {"sort": sort, "skip": skip, "limit": limit, "hint": hint, "collation": collation}
         return FoundDocuments(self._scope, self._methods, filter, projection, **options)
 
     @strict
-    def aggregate(self, pipeline: Sequence[Spec]) -> "DocumentCursor":
+    def aggregate(self, pipeline: Sequence[Spec], *, collation: CollationSpec = None) -> "DocumentCursor":
         """Begin a pipeline, and return a cursor over its results. A `$out` has written when this returns.
 
         With asyncio, the pipeline begins when the cursor is awaited or iterated.
         """
-        cursor = DocumentCursor(self._scope, self._pipeline_reader(pipeline))
+        cursor = DocumentCursor(self._scope, self._pipeline_reader(pipeline, collation))
         _run(self._scope, cursor._reader.open())
         return cursor
 
@@ -434,7 +439,7 @@ class DocumentCursor:
 
 
 class FoundDocuments(QueryBuilder, DocumentCursor):
-    """The cursor of `find`. `sort`, `skip` and `limit` can be set until the first document is read."""
+    """The cursor of `find`. Its options, such as `sort`, can be set until the first document is read."""
 
     def __init__(self, scope: Scope[Ask], methods: CollectionMethods, *query: Any, **options: Any) -> None:
         QueryBuilder.__init__(self, methods.find, query, options)

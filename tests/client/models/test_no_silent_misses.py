@@ -187,5 +187,5 @@ def test_prefilter_of_a_validated_field_passes_only_matches_and_other_types() ->
     things = holding(Counted, *stored, shop=shop)
     assert [one.id for one in things.find({"n": 7})] == [1, 2, 3, 4, 5, 6]
     collection = shop.run(shop.client._state.catalogue.current(THINGS))
-    test = Risks(things._declared.form, collection, Plan(), {"n": 7}, ()).raw_test()
+    test = Risks(things._declared.form, collection, Plan(), {"n": 7}, (), None).raw_test()
     assert [one for one in stored if not test(encode(one))] == [{"n": 1}]

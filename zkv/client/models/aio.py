@@ -14,7 +14,7 @@ from zkv.client.runners import AsyncAsk
 from zkv.client.shared_methods import twin_of
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.steps import Steps
-from zkv.documents.methods import CursorReader, QueryBuilder, SortSpec, Spec
+from zkv.documents.methods import CollationSpec, CursorReader, QueryBuilder, SortSpec, Spec
 from zkv.documents.store.layout.collection import Namespace
 
 M = TypeVar("M")
@@ -79,8 +79,10 @@ class AsyncTypedCollection(TypedAttributes[AsyncAsk, M]):
         skip: int = 0,
         limit: int = 0,
         hint: str | Spec | None = None,
+        collation: CollationSpec = None,
     ) -> "AsyncFoundModels[M]":
-        return AsyncFoundModels(self._scope, self._declared, filter, sort=sort, skip=skip, limit=limit, hint=hint)
+        options = {"sort": sort, "skip": skip, "limit": limit, "hint": hint, "collation": collation}
+        return AsyncFoundModels(self._scope, self._declared, filter, **options)
 
 
 @twin_of(FoundModels)

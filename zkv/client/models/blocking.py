@@ -10,7 +10,7 @@ from zkv.client.models.values import Times
 from zkv.client.runners import Ask
 from zkv.client.transaction import Transaction
 from zkv.core.client.steps import Steps
-from zkv.documents.methods import CursorReader, QueryBuilder, SortSpec, Spec
+from zkv.documents.methods import CollationSpec, CursorReader, QueryBuilder, SortSpec, Spec
 from zkv.documents.store.layout.collection import Namespace
 
 M = TypeVar("M")
@@ -67,13 +67,15 @@ class TypedCollection(TypedAttributes[Ask, M]):
         skip: int = 0,
         limit: int = 0,
         hint: str | Spec | None = None,
+        collation: CollationSpec = None,
     ) -> "FoundModels[M]":
         """Return a cursor over the models that match, as `Collection.find` does. Only `raw` has projections."""
-        return FoundModels(self._scope, self._declared, filter, sort=sort, skip=skip, limit=limit, hint=hint)
+        options = {"sort": sort, "skip": skip, "limit": limit, "hint": hint, "collation": collation}
+        return FoundModels(self._scope, self._declared, filter, **options)
 
 
 class FoundModels(QueryBuilder, Generic[M]):
-    """The cursor of a typed collection. `sort`, `skip` and `limit` can be set until the first model is read."""
+    """The cursor of a typed collection. Its options, such as `sort`, can be set until the first model is read."""
 
     def __init__(self, scope: Scope[Ask], declared: Declaration[M], filter: Spec | None, **options: Any) -> None:
         super().__init__(ModelMethods(scope, declared).find, [filter], options)

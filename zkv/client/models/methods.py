@@ -20,6 +20,7 @@ from zkv.core.client.steps import Steps
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.methods import (
+    CollationSpec,
     CollectionMethods,
     DeleteResult,
     InsertManyResult,
@@ -159,39 +160,53 @@ class ModelMethods(Generic[M]):
         yield from self._write(lambda plain: plain.insert_many(stored, ordered=ordered), inserted=len(stored))
         return InsertManyResult(ids)
 
-    def replace_one(self, filter: Spec, replacement: M, *, upsert: bool = False) -> Steps[UpdateResult]:
+    def replace_one(
+        self, filter: Spec, replacement: M, *, upsert: bool = False, collation: CollationSpec = None
+    ) -> Steps[UpdateResult]:
         """Replace the first document that matches; it keeps its id, and the fields that the model does not declare.
 
         `upsert`: insert one if none matches. DocumentError 121: the new place of such a field in a list is unclear.
         """
         query, stored = self._filter(filter), self._mapping.document(replacement)
         if not upsert or "_id" in (*stored, *equalities(query)) or not self._mapping.has_own_ids:
-            return (yield from self._replace(query, stored, upsert=upsert))
+            return (yield from self._replace(query, stored, collation, upsert=upsert))
         # The store generates only ObjectIds, and a document that exists cannot take a new id.
-        while not (result := (yield from self._replace(query, stored, upsert=False))).matched_count:
+        while not (result := (yield from self._replace(query, stored, collation, upsert=False))).matched_count:
             with self._mapping.refusing("a generated id does not fit", "set the id"):
                 new = {"_id": self._mapping.new_id(), **stored}
             try:
-                return (yield from self._replace(query, new, upsert=True))
+                return (yield from self._replace(query, new, collation, upsert=True))
             except DocumentError as error:
                 if error.code != Code.ImmutableField:  # else another caller has inserted a match
                     raise
         return result
 
     def update_one(
-        self, filter: Spec, update: Spec, *, upsert: bool = False, array_filters: Sequence[Spec] = ()
+        self,
+        filter: Spec,
+        update: Spec,
+        *,
+        upsert: bool = False,
+        array_filters: Sequence[Spec] = (),
+        collation: CollationSpec = None,
     ) -> Steps[UpdateResult]:
         """Change the first document that matches. DocumentError 121: the result would be no valid model.
 
         `upsert`: if none matches, insert one with the model's defaults. `array_filters`: the conditions for `$[name]`.
         """
-        return self._update(filter, update, array_filters, multi=False, upsert=upsert)
+        return self._update(filter, update, array_filters, collation=collation, multi=False, upsert=upsert)
 
     def update_many(
-        self, filter: Spec, update: Spec, *, upsert: bool = False, array_filters: Sequence[Spec] = ()
+        self,
+        filter: Spec,
+        update: Spec,
+        *,
+        upsert: bool = False,
+        array_filters: Sequence[Spec] = (),
+        collation: CollationSpec = None,
     ) -> Steps[UpdateResult]:
         """As `update_one`, for all documents that match, each on its own. After an error, earlier ones stay changed."""
-        return self._update(filter, update, array_filters, multi=True, upsert=upsert)
+        return self._update(filter, update, array_filters, collation=collation, multi=True, upsert=upsert)
 
     def find_one_and_update(
         self,
@@ -201,53 +216,65 @@ class ModelMethods(Generic[M]):
         sort: SortSpec | None = None,
         upsert: bool = False,
         return_document: bool = False,
+        collation: CollationSpec = None,
     ) -> Steps[M | None]:
         """As `update_one`, in the order `sort`. Returns the old model, with `return_document` the new one, or None."""
         query = self._filter(filter)
         changes, _ = self._changes(update, query if upsert else None, ())
         options: Document = {"sort": self._order(sort), "upsert": upsert, "return_document": return_document}
-        found = yield from self._write(lambda plain: plain.find_one_and_update(query, changes, **options))
+        found = yield from self._write(
+            lambda plain: plain.find_one_and_update(query, changes, collation=collation, **options)
+        )
         return None if found is None else self._mapping.read(found, "unknown")
 
-    def find_one_and_delete(self, filter: Spec, *, sort: SortSpec | None = None) -> Steps[M | None]:
+    def find_one_and_delete(
+        self, filter: Spec, *, sort: SortSpec | None = None, collation: CollationSpec = None
+    ) -> Steps[M | None]:
         """Delete the first document that matches, in the order `sort`. Returns its model, or None."""
         plain = yield from self._plain()
-        found = yield from plain.find_one_and_delete(self._filter(filter), sort=self._order(sort))
+        found = yield from plain.find_one_and_delete(self._filter(filter), sort=self._order(sort), collation=collation)
         return None if found is None else self._mapping.read(found, "unknown")
 
-    def delete_one(self, filter: Spec) -> Steps[DeleteResult]:
+    def delete_one(self, filter: Spec, *, collation: CollationSpec = None) -> Steps[DeleteResult]:
         """Delete the first document that matches, and return the count."""
         plain = yield from self._plain()
-        return (yield from plain.delete_one(self._filter(filter)))
+        return (yield from plain.delete_one(self._filter(filter), collation=collation))
 
-    def delete_many(self, filter: Spec) -> Steps[DeleteResult]:
+    def delete_many(self, filter: Spec, *, collation: CollationSpec = None) -> Steps[DeleteResult]:
         """Delete all documents that match, each on its own, and return the count."""
         plain = yield from self._plain()
-        return (yield from plain.delete_many(self._filter(filter)))
+        return (yield from plain.delete_many(self._filter(filter), collation=collation))
 
-    def find(self, filter: Spec | None, sort: SortSpec | None, hint: str | Spec | None, **counts: Any) -> Steps[Cursor]:
+    def find(
+        self, filter: Spec | None, sort: SortSpec | None, hint: str | Spec | None, **options: Any
+    ) -> Steps[Cursor]:
         """Begin a query, and return its cursor."""
         plain = yield from self._plain()
         query = self._filter({} if filter is None else filter)
         hint = hint if hint is None or isinstance(hint, str) else self._order(hint)
-        return (yield from plain.find(query, None, self._order(sort), hint=hint, **counts))
+        return (yield from plain.find(query, None, self._order(sort), hint=hint, **options))
 
-    def find_one(self, filter: Spec | None = None, *, sort: SortSpec | None = None) -> Steps[M | None]:
+    def find_one(
+        self, filter: Spec | None = None, *, sort: SortSpec | None = None, collation: CollationSpec = None
+    ) -> Steps[M | None]:
         """Return the model of the first document that matches, in the order `sort`, or None."""
         plain = yield from self._plain()
-        found = yield from plain.find_one(self._filter({} if filter is None else filter), sort=self._order(sort))
+        query = self._filter({} if filter is None else filter)
+        found = yield from plain.find_one(query, sort=self._order(sort), collation=collation)
         return None if found is None else self._mapping.read(found)
 
-    def count_documents(self, filter: Spec, *, skip: int = 0, limit: int = 0) -> Steps[int]:
+    def count_documents(
+        self, filter: Spec, *, skip: int = 0, limit: int = 0, collation: CollationSpec = None
+    ) -> Steps[int]:
         """Return the number of documents that match, after `skip` and up to `limit`."""
         plain = yield from self._plain()
-        return (yield from plain.count_documents(self._filter(filter), skip=skip, limit=limit))
+        return (yield from plain.count_documents(self._filter(filter), skip=skip, limit=limit, collation=collation))
 
-    def distinct(self, key: str, filter: Spec | None = None) -> Steps[list[Any]]:
+    def distinct(self, key: str, filter: Spec | None = None, *, collation: CollationSpec = None) -> Steps[list[Any]]:
         """Return the different values of the field `key`, or of its items, in the documents that match."""
         path, shape = self._mapping.attempt("the key is invalid", Translation(self._mapping).path, key)
         plain = yield from self._plain()
-        values = yield from plain.distinct(path, self._filter({} if filter is None else filter))
+        values = yield from plain.distinct(path, self._filter({} if filter is None else filter), collation=collation)
         return [self._mapping.read_part(one, shape.items if shape.items.options else shape) for one in each(values)]
 
     def ensure_indexes(self) -> Steps[None]:
@@ -258,13 +285,18 @@ class ModelMethods(Generic[M]):
         """Drop the collection with its documents. The next write creates the declared indexes again."""
         return CollectionMethods(self._store, self._namespace).drop()
 
-    def _replace(self, query: Document, stored: Document, *, upsert: bool) -> Steps[UpdateResult]:
-        return self._with_id((yield from self._write(lambda plain: plain.replace_one(query, stored, upsert=upsert))))
+    def _replace(
+        self, query: Document, stored: Document, collation: CollationSpec, *, upsert: bool
+    ) -> Steps[UpdateResult]:
+        result = yield from self._write(
+            lambda plain: plain.replace_one(query, stored, upsert=upsert, collation=collation)
+        )
+        return self._with_id(result)
 
-    def _update(self, filter: Spec, update: Spec, conditions: Sequence[Spec], **flags: bool) -> Steps[UpdateResult]:
+    def _update(self, filter: Spec, update: Spec, conditions: Sequence[Spec], **options: Any) -> Steps[UpdateResult]:
         query = self._filter(filter)
-        changes, filters = self._changes(update, query if flags["upsert"] else None, conditions)
-        result = yield from self._write(lambda plain: plain.update(query, changes, array_filters=filters, **flags))
+        changes, filters = self._changes(update, query if options["upsert"] else None, conditions)
+        result = yield from self._write(lambda plain: plain.update(query, changes, array_filters=filters, **options))
         return self._with_id(result)
 
     def _plain(self) -> Steps[CollectionMethods]:

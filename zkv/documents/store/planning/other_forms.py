@@ -11,7 +11,7 @@ from decimal import Decimal
 from math import inf, isfinite, nextafter
 from typing import Any, Final, NamedTuple
 
-from zkv.documents.collation.folding import has_string
+from zkv.documents.collation import Collation, without_strings
 from zkv.documents.geo.near import with_near
 from zkv.documents.query import Interval, intervals, is_plain
 from zkv.documents.query.intervals import OF_TYPE, has_value, point
@@ -78,15 +78,25 @@ class Risks:
     - `lacking`: by a guard index that is not ready.
 
     `spec` is the filter of the plan. `ordered` has the paths whose order or distinct values the plan supplies.
+    `collation` is that of the query.
     """
 
-    def __init__(self, form: Form, collection: Collection, plan: Plan, spec: Spec, ordered: Sequence[str]) -> None:
+    def __init__(
+        self,
+        form: Form,
+        collection: Collection,
+        plan: Plan,
+        spec: Spec,
+        ordered: Sequence[str],
+        collation: Collation | None,
+    ) -> None:
         self.guards: list[Guard] = []
         self.assumed: list[Deviation] = []
         self.lacking: list[tuple[Deviation, Index]] = []
         self.guard_indexes: list[Index] = []  # all that the plan needs
         self.searched: list[str] = []  # the paths at which a search cannot be widened
         self._form, self._spec, self._ordered, self._collection = form, spec, ordered, collection
+        self._by_bytes = spec if collation is None else without_strings(spec)  # the conditions that name stored values
         self._is_plain = is_plain(spec)
         self._paths = list(spec) if self._is_plain else list(tested_paths(spec))
         self._ranges: Mapping[str, Sequence[Interval]] | None = None
@@ -211,16 +221,14 @@ class Risks:
 
     def _can_match(self, default: Deviation) -> bool:
         """Whether the filter may accept the default, or its ranges include the entries of a missing field."""
-        if "collation" in self._collection.options and has_string(list(default.values)):
-            return True
         found = None if default.has_arrays else self._intervals(default.path)
         return found is None or any(has_value(found, one) for one in (*default.values, None))
 
     def _intervals(self, path: str) -> Sequence[Interval] | None:
         if self._is_plain:
-            return [point(self._spec[path])] if path in self._spec else None
+            return [point(self._by_bytes[path])] if path in self._by_bytes else None
         if self._ranges is None:
-            self._ranges = intervals(self._spec)
+            self._ranges = intervals(self._by_bytes)
         return self._ranges.get(path)
 
     def _extended(self, prefixes: list[bytes], path: str, descending: bool) -> list[bytes]:
@@ -347,11 +355,11 @@ def _has_path(index: Index, path: str) -> bool:
 
 def usual_guard_indexes(form: Form, collection: Collection) -> list[Index]:
     """List the guard indexes for equality on the shard key, `_id` and each index, then those for an index's order."""
-    risks = [Risks(form, collection, Plan(), dict.fromkeys([*collection.placement, "_id"]), ())]
+    risks = [Risks(form, collection, Plan(), dict.fromkeys([*collection.placement, "_id"]), (), None)]
     for is_sorted in (False, True):
         for index in collection.ready_indexes:
             plan, paths = Plan(scans=(Scan(index, ()),)), [path for path, _ in index.fields if "$" not in path]
-            risks.append(Risks(form, collection, plan, {} if is_sorted else dict.fromkeys(paths), paths))
+            risks.append(Risks(form, collection, plan, {} if is_sorted else dict.fromkeys(paths), paths, None))
     return list({index.name: index for one in risks for index in one.guard_indexes}.values())
 
 

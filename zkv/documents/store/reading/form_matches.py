@@ -5,6 +5,7 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from zkv.core.client.scan import ScanPage
+from zkv.documents.collation import SIMPLE
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query.used_paths import sort_paths
@@ -127,7 +128,7 @@ class FormMatches(Matches):
         ordered = (
             list(query.sort) if plan.is_sorted else [str(query.distinct)] if query.distinct and plan.reader else []
         )
-        risks = Risks(self._form, collection, plan, spec, ordered)
+        risks = Risks(self._form, collection, plan, spec, ordered, query.collation)
         if (
             risks.guards
             and plan.ids
@@ -270,7 +271,7 @@ class FormMatches(Matches):
 
     def _scan_of(self, collection: Collection, risks: Sequence[Risks], deviation: Deviation) -> Matches:
         """Begin a query for the documents that may have the deviation. It reads their guard index, if that exists."""
-        scan = Matches(self._state, self._namespace, Query(decode(self._form.selector(deviation))))
+        scan = Matches(self._state, self._namespace, Query(decode(self._form.selector(deviation)), collation=SIMPLE))
         for guard in [guard for one in risks for guard in one.guards]:
             if guard.deviation == deviation and guard.by is not None:
                 scan.plans, scan._planned_for = [Plan(scans=(Scan(guard.by, (KeyRange(),)),))], collection

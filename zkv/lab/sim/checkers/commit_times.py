@@ -58,6 +58,7 @@ class CommitTimeChecker:
 
     def _after_turn(self, node: SimNode, check_others: Callable[[], None]) -> None:
         check_others()
+        self._wrong_clocks.update([one.name for one in self._processes if abs(one.clock.ahead_s) > 1])
         for hosted in node.host.hosted.values():
             if hosted.machine is not None and (last := hosted.machine.times.last):
                 entry = (hosted.shard, hosted.replica.applied)
@@ -67,7 +68,6 @@ class CommitTimeChecker:
                     raise InvariantViolation(f"shard {entry[0]}: the replicas' times differ after entry {entry[1]}")
 
     def _check_time_of_day(self, shard: ShardId, time: int) -> None:
-        self._wrong_clocks.update([one.name for one in self._processes if abs(one.clock.ahead_s) > 1])
         ahead_s = wall_ms_at(time) / 1_000 - self._world.wall_s()
         if ahead_s > _ERROR_S_MAX and len(self._wrong_clocks) <= 1:
             raise InvariantViolation(f"shard {shard}: its time is {ahead_s:.0f} s ahead, with at most one wrong clock")

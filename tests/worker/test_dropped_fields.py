@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired
 from uuid import UUID, uuid4
 
 import attrs
@@ -10,7 +10,16 @@ import msgspec
 import pydantic
 import pytest
 from bson import ObjectId
-from pydantic import BaseModel, Field, computed_field, create_model, model_validator
+from pydantic import (
+    AfterValidator,
+    BaseModel,
+    Field,
+    OnErrorOmit,
+    RootModel,
+    computed_field,
+    create_model,
+    model_validator,
+)
 from typing_extensions import TypedDict
 
 import zkv
@@ -99,6 +108,28 @@ class AddingLower(Model):
         return data | {name.lower(): value for name, value in data.items()}
 
 
+class Card(BaseModel):
+    kind: Literal["card"] = "card"
+
+
+class Bank(BaseModel):
+    kind: Literal["bank"] = "bank"
+    iban: str = ""
+
+
+class Pair(NamedTuple):
+    order: int
+    note: str = ""
+
+
+class Renaming(msgspec.Struct, rename="upper", tag=True):
+    order: int = 1
+
+
+class Tree(TypedDict):
+    children: NotRequired["list[Tree]"]
+
+
 def renamed(kind: Any) -> Any:
     return create_model("Renamed", new=(kind, Field(None, validation_alias="old")))
 
@@ -169,6 +200,79 @@ def test_conversion_hides_no_dropped_field(kind: Any, stored: object, name: str)
 )
 def test_field_that_is_read_is_not_dropped(kind: Any, stored: object) -> None:
     assert read(kind, stored) == pydantic.TypeAdapter(kind).validate_python(stored)
+
+
+def through(producers: Any, value: object, workers: Any) -> Any:
+    return signature_of(workers).decode(signature_of(producers).encode(Call((value,), {}, {}))).args[0]
+
+
+def expiring(kind: Any, left: object, has_expired: list[bool]) -> Any:
+    validator = AfterValidator(lambda value: left if has_expired else value)
+    return create_model("Basket", offers=Annotated[kind, validator])
+
+
+@pytest.mark.parametrize("is_described", [False, True])
+@pytest.mark.parametrize(
+    ("kind", "offers", "left"),
+    [
+        (dict[str, int], {"spring": 1, "always": 9}, {"always": 9}),
+        (dict[str, Any], {"spring": {"days": [1]}}, {}),
+        (list[WithId], [WithId(1)], []),
+        (tuple[Pair, ...], (Pair(1),), ()),
+        (Card | None, Card(), None),
+        (Open | None, Open(order=1, more={"a": 1}), None),
+        (RootModel[list[Bank]] | None, RootModel[list[Bank]]([Bank()]), None),
+        (list[Tree], [{"children": [{"children": [{}]}]}], []),
+    ],
+)
+def test_what_a_validator_removes_is_data(kind: Any, offers: object, left: object, is_described: bool) -> None:
+    basket = expiring(kind, left, has_expired := list[bool]())
+    job = msgspec.json.decode(signature_of(basket).encode(Call((basket(offers=offers),), {}, {})))
+    if not is_described:
+        del job["declared"]
+    has_expired.append(True)
+    assert signature_of(basket).decode(msgspec.json.encode(job)).args[0].offers == left
+
+
+def test_worker_with_the_declaration_of_the_producer_runs_the_job() -> None:
+    basket = expiring(list[Card | Bank], [], has_expired := list[bool]())
+    data = signature_of(basket).encode(Call((basket(offers=[Card(), Bank()]),), {}, {}))
+    has_expired.append(True)
+    assert signature_of(basket).decode(data).args[0].offers == []
+
+
+def test_omitted_item_is_data() -> None:
+    assert read(list[OnErrorOmit[Model]], [{"order": 1}, {"order": "x"}]) == [Model(order=1)]
+
+
+@pytest.mark.parametrize("kind", [Any, dict, dict[str, int]])
+@pytest.mark.parametrize("model", [Model, Refund, Struct, Typed, Attrs])
+def test_key_of_the_producers_dict_is_no_field(kind: Any, model: Any) -> None:
+    assert through(kind, {"order": 1, "live": 0}, model) == model(order=1)
+    assert through(list[kind], [{"order": 1, "live": 0}], list[model]) == [model(order=1)]
+
+
+def test_field_of_the_producers_type_is_found() -> None:
+    new_card, part = create_model("Card", __base__=Card, iban=(str, "")), PartRefund(1, 5)
+    wide = create_model("Wide", order=(int, 1), **{f"field_{number}": (int, 0) for number in range(100)})
+    for producers, value, workers, name in [
+        (PartRefund, part, Refund, "cents"),
+        (dict[str, PartRefund], {"k": part}, dict[str, Refund], "cents"),
+        (tuple[PartRefund, Refund], (part, Refund(1)), tuple[Refund, PartRefund], "cents"),
+        (list[new_card | Bank], [new_card()], list[Card | Bank], "iban"),
+        (Pair, Pair(1), Row, "1"),
+        (Renaming, Renaming(), msgspec.defstruct("Renaming", [("order", int, 1)], tag=True), "ORDER"),
+        (create_model("B", offers=list[PartRefund]), None, expiring(list[Refund], [], [True]), "cents"),
+        (wide, wide(), Model, "field_0"),
+    ]:
+        with pytest.raises(WouldDrop, match=f"the field {name}"):
+            through(producers, value or producers(offers=[part]), workers)
+
+
+def test_job_does_not_grow_with_the_classes_that_its_type_can_reach() -> None:
+    parts = {f"part_{number}": (int, 0) for number in range(500)}
+    event = create_model("Event", detail=(create_model("Detail", **parts) | None, None))
+    assert len(signature_of(event).encode(Call((event(),), {}, {}))) < 100
 
 
 def test_may_drop_covers_only_the_named_item_of_an_array() -> None:

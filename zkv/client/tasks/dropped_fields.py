@@ -1,8 +1,9 @@
 """Finds a field of a stored argument that its type does not read, such as one that another release has added.
 
-Nearly every argument is encoded again to the stored bytes, and so has lost nothing. Otherwise, a field that the new
-encoding lacks can still have been read, by an alias or a validator. It is dropped only if the argument is decoded to
-the same value without the field and with another value in it, and no validator looks up its name.
+Nearly every argument is encoded again to the stored bytes, and so has lost nothing. Otherwise, a name that the new
+encoding lacks counts only if it is a field of the producer's type, and not of this one. Such a field can still have
+been read, by an alias or a validator. It is dropped only if the argument is decoded to the same value without the
+field and with another value in it, and no validator looks up its name.
 """
 
 import json
@@ -12,6 +13,9 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
+import msgspec
+
+from zkv.client.tasks.declared_fields import DeclaredFields, declared_fields, foreign_names
 from zkv.client.tasks.unset_fields import as_json, parts_of
 from zkv.core.client.codec_diagnosis import changed_part
 from zkv.core.client.codec_hooks import ID_MARK
@@ -27,6 +31,7 @@ _UNKNOWN_NAME: Final = "zkv_unknown_field"
 _PARSED_ID_MARK: Final = b'{"zkv_object_id":'  # a parser cannot tell ID_MARK from a user's key "$oid"
 _ALONE_MAX: Final = 8  # more similar objects than this share one test, because each test decodes the whole argument
 _FIELDS_MAX: Final = 100  # a larger dict is no TypedDict
+_DESCRIPTION_BYTES_MAX: Final = 1_000  # each job stores it, and a type can reach hundreds of classes
 
 
 class _Functions(NamedTuple):
@@ -35,7 +40,7 @@ class _Functions(NamedTuple):
 
 
 class _Gap(NamedTuple):
-    """The names of a stored object or array that its new encoding lacks, and those that it has."""
+    """The foreign fields of a stored object or array that its new encoding lacks, and the names that it has."""
 
     depth: int
     missing: _Path
@@ -49,8 +54,17 @@ class DroppedFields:
         self._kind = kind
         self._may_drop = may_drop
 
-    def first(self, data: bytes, value: object) -> str | None:
-        """Return the name of a field that was dropped when `data` was decoded to `value`, or None."""
+    @cached_property
+    def description(self) -> bytes:
+        """The declared fields of the type as a job stores them, or nothing if they are too many."""
+        stored = msgspec.json.encode(self._declared)
+        return stored if len(stored) <= _DESCRIPTION_BYTES_MAX else b""
+
+    def first(self, data: bytes, value: object, description: bytes) -> str | None:
+        """Return the name of a field that was dropped when `data` was decoded to `value`, or None.
+
+        `description` is that of the producer. The jobs of release 0.7.0 have none.
+        """
         if self._has_iterators:  # encoding consumes them
             value = self._codec.decode(b"", data)
         try:
@@ -61,7 +75,7 @@ class DroppedFields:
             return None
         stored = _parsed(data)
         discarded: set[_Path] = set()  # on purpose, with all that they contain
-        for gap, group in _grouped_gaps(stored, _parsed(again), value):
+        for gap, group in _grouped(self._foreign_gaps(stored, _parsed(again), description), value):
             paths = [path for path in group if discarded.isdisjoint(path[: n + 1] for n in range(gap.depth))]
             for name in self._unread(data, paths, gap.missing):
                 is_computed = all(_is_computed(stored, value, path, name) for path in paths)
@@ -69,6 +83,16 @@ class DroppedFields:
                     return str(name)
                 discarded.update((*path, name) for path in paths)
         return None
+
+    def _foreign_gaps(self, stored: Any, again: Any, description: bytes) -> Iterator[tuple[_Path, _Gap]]:
+        producers = msgspec.json.decode(description, type=DeclaredFields) if description else None
+        for path, gap in _gaps(stored, again, ()):
+            if names := foreign_names(self._declared, producers, path, gap.missing):
+                yield path, gap._replace(missing=names)
+
+    @cached_property
+    def _declared(self) -> DeclaredFields:
+        return declared_fields(self._kind)
 
     @cached_property
     def _codec(self) -> ValueCodec[Any]:
@@ -138,10 +162,10 @@ class _WatchedKey(str):
         return is_equal
 
 
-def _grouped_gaps(stored: Any, again: Any, value: object) -> Iterator[tuple[_Gap, list[_Path]]]:
+def _grouped(gaps: Iterator[tuple[_Path, _Gap]], value: object) -> Iterator[tuple[_Gap, list[_Path]]]:
     """Yield each gap with the paths that one test covers, the outer ones first."""
     alike: dict[tuple[_Gap, tuple[type, ...]], list[_Path]] = {}
-    for path, gap in _gaps(stored, again, ()):
+    for path, gap in gaps:
         alike.setdefault((gap, _possible_types(value, path)), []).append(path)
     for (gap, _), paths in sorted(alike.items(), key=lambda item: item[0][0].depth):
         groups = [paths] if len(paths) > _ALONE_MAX else [[path] for path in paths]

@@ -39,6 +39,7 @@ class _StoredCall(msgspec.Struct, omit_defaults=True):
     args: dict[str, msgspec.Raw] = {}
     trace: dict[str, str] = {}
     unset: Unset = {}
+    declared: dict[str, msgspec.Raw] = {}  # the `description` of each argument that is an object or an array
 
 
 _DECODER: Final = msgspec.json.Decoder(_StoredCall)
@@ -58,7 +59,8 @@ class _Part:
 
     def __init__(self, name: str, kind: Any, may_drop: Collection[str] = ()) -> None:
         self._name = name
-        self._dropped = None if kind in _WITHOUT_FIELDS else DroppedFields(kind, may_drop)
+        self._has_fields = kind not in _WITHOUT_FIELDS
+        self._dropped = DroppedFields(kind, may_drop)
         try:
             self._codec = ValueCodec[Any](apps.TABLE, "json" if kind in (Any, object) else kind)
         except InvalidRequest as error:
@@ -72,17 +74,21 @@ class _Part:
             what = f"{self._name} cannot be stored: {error.__cause__}"
             raise CodecError(what, advice="give it a value of its annotated type") from error.__cause__
 
-    def decode(self, data: bytes, checks_fields: bool = False) -> Any:
+    def description(self, data: bytes) -> bytes:
+        return self._dropped.description if data.startswith((b"{", b"[")) else b""
+
+    def decode(self, data: bytes) -> Any:
         try:
-            value = self._codec.decode(b"", data)
+            return self._codec.decode(b"", data)
         except CodecError as error:
             what = f"{self._name} cannot be read: {error.__cause__}"
             raise CodecError(
                 what, advice="change its type annotation so that it also accepts the stored value"
             ) from error.__cause__
-        if self._dropped and checks_fields and (field := self._dropped.first(data, value)) is not None:
+
+    def require_all_fields(self, data: bytes, value: object, description: bytes) -> None:
+        if self._has_fields and (field := self._dropped.first(data, value, description)) is not None:
             raise _would_drop(f"{self._name} would lose the field", field)
-        return value
 
 
 class TaskSignature:
@@ -110,9 +116,14 @@ class TaskSignature:
     def encode(self, call: Call) -> bytes:
         """Return the stored form of a call. Raises InvalidRequest if an argument is missing, unknown or wrong."""
         given = self._bound(call).arguments
-        args = {name: msgspec.Raw(self._parts[name].encode(value)) for name, value in given.items()}
+        args, declared = {}, {}
+        for name, value in given.items():
+            part = self._parts[name]
+            args[name] = msgspec.Raw(data := part.encode(value))
+            if description := part.description(data):
+                declared[name] = msgspec.Raw(description)
         unset = unset_fields({name: given.get(name) for name in self._with_models}) if self._with_models else {}
-        return msgspec.json.encode(_StoredCall(args, call.trace, unset))
+        return msgspec.json.encode(_StoredCall(args, call.trace, unset, declared))
 
     def decode(self, data: bytes, *, checks_fields: bool = True) -> Call:
         """Return a stored call. The job of a schedule has no data. Raises CodecError and WouldDrop."""
@@ -121,7 +132,12 @@ class TaskSignature:
             if refused := unknown.difference(self._may_drop):
                 raise _would_drop(f"task {self._name} has no parameter", min(refused))
             stored.args = {name: raw for name, raw in stored.args.items() if name not in unknown}
-        values: Any = {name: self._parts[name].decode(bytes(raw), checks_fields) for name, raw in stored.args.items()}
+        values: Any = {}
+        for name, raw in stored.args.items():
+            part, argument = self._parts[name], bytes(raw)
+            values[name] = part.decode(argument)
+            if checks_fields:
+                part.require_all_fields(argument, values[name], bytes(stored.declared.get(name, b"")))
         if stored.unset:
             mark_unset(values, stored.unset)
         if list(values) == self._positional:

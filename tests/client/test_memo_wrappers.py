@@ -256,6 +256,28 @@ def test_shifted_argument_is_not_taken_for_an_ignored_one() -> None:
     assert keys.of_call((object(), 5), {})[0] == keys.unstored
 
 
+@pytest.mark.parametrize(
+    ("body", "is_certain"),
+    [
+        ("return inner(*args, **kwargs)", True),
+        ("print(inner.__name__, args); return [inner(*args), inner(*args, **kwargs)]", True),
+        ("return inner(*args[1:], **kwargs)", False),
+        ("_, *args = args; return inner(*args, **kwargs)", False),
+        ("return inner(0, *args, **kwargs)", False),
+        ("return inner(args, **kwargs)", False),
+        ("return inner(*args) or inner(*reversed(args))", False),
+        ("return inner(*args) or (lambda rest: inner(*rest))(args[1:])", False),
+        ("return partial(inner, 0)(*args, **kwargs)", False),
+    ],
+)
+def test_position_is_ignored_only_if_each_wrapper_keeps_it(body: str, is_certain: bool) -> None:
+    source = f"def decorator(inner):\n def wrapper(*args, **kwargs): {body}\n return wraps(inner)(wrapper)"
+    decorator = module_with(source)["decorator"]
+    for function in logged(decorator(search)), decorator(logged(search)):
+        keys = CallKeys(function, "search", ignore=["page"])
+        assert (keys.form(("a", 5), {}) == keys.form(("a", 6), {})) == is_certain
+
+
 def test_ignored_argument_is_no_part_of_the_key() -> None:
     keys = CallKeys(decorated, None, ignore=["text"])
     assert keys.of_call((object(), 2), {})[0] == keys.of_call((), {"page": 2})[0] != keys.of_call((object(),), {})[0]

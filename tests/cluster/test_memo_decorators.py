@@ -27,6 +27,63 @@ def with_db(function: Any) -> Any:
     return wraps(function)(lambda *args, **kwargs: function("db", *args, **kwargs))
 
 
+def logged(function: Any) -> Any:
+    return wraps(function)(lambda *args, **kwargs: function(*args, **kwargs))
+
+
+@pytest.mark.parametrize("group", [None, "item"])
+@pytest.mark.parametrize("has_db", [False, True])
+@pytest.mark.parametrize("step", [1, -1])
+def test_each_spelling_hits_until_any_is_invalidated(app: Any, group: str | None, has_db: bool, step: int) -> None:
+    function = with_db(lambda db, item, size=0: next(RUNS)) if has_db else logged(lambda item, size=0: next(RUNS))
+    page = app.memoize(ttl_s=600, name=f"spelled {group} {has_db} {step}", group=group)(function)
+    spellings = [((7,), {}), ((7, 0), {}), ((7,), {"size": 0}), ((), {"item": 7})][::step]
+
+    def results() -> list[int]:
+        return [page(*args, **kwargs) for args, kwargs in spellings]
+
+    earlier = results()
+    for args, kwargs in spellings:
+        assert results() == earlier
+        page.invalidate(*args, **kwargs)
+        later = results()
+        assert min(later) > max(earlier)
+        earlier = later
+
+
+def test_equal_new_result_does_not_revive_that_of_another_spelling(app: Any) -> None:
+    function = wraps(lambda item: 0)(lambda *args, **kwargs: 0 if args else next(RUNS))
+    page = app.memoize(ttl_s=600, name="revived")(function)
+    _, first = page(7), page(item=7)
+    page.invalidate(7)
+    assert page(7) == 0
+    assert page(item=7) != first
+
+
+def test_two_return_types_of_one_name_both_hit(app: Any) -> None:
+    def number(item: int) -> int:
+        return next(RUNS)
+
+    def text(item: int) -> str:
+        return str(next(RUNS))
+
+    one, other = (app.memoize(ttl_s=600, name="typed")(function) for function in (number, text))
+    first = one(7), other(7)
+    assert (one(7), other(7)) == first
+    one.invalidate_all()
+    assert other(7) != first[1]
+
+
+def test_ignored_argument_hits_at_its_position(app: Any) -> None:
+    function = logged(logged(lambda request, item, size=0: next(RUNS)))
+    page = app.memoize(ttl_s=600, name="positions", ignore=["request"], group="item")(function)
+    for invalidate in (lambda: page.invalidate(item=7)), (lambda: page.invalidate(7)), lambda: page.invalidate_group(7):
+        first = page("a", 7)
+        assert page("b", 7) == page(object(), 7) == first != page("a", 8)
+        invalidate()
+        assert page("a", 7) != first
+
+
 def test_invalidation_needs_no_equal_ignored_argument(app: Any) -> None:
     page = app.memoize(ttl_s=600, name="traced", ignore=["trace"])(
         with_db(lambda db, trace, item=0, size=0: next(RUNS))

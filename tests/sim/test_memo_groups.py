@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Coroutine, Iterator
 from contextlib import closing
+from functools import wraps
 from typing import Any
 
 import pytest
@@ -121,6 +122,44 @@ def test_callers_that_race_for_new_generations_compute_each_page_once(cluster: C
             await site.page.invalidate_all()
 
     site = Site(cluster, in_app=in_app)
+    cluster.run(main())
+
+
+def spelled(site: Site, ttl_s: float) -> Any:
+    @wraps(site.render)
+    async def wrapper(*args: Any, **kwargs: Any) -> int:
+        return await site.render(*args, **kwargs)
+
+    return site.owner.memoize(ttl_s=ttl_s, name="spelled")(wrapper)
+
+
+@pytest.mark.parametrize("in_app", [False, True])
+def test_concurrent_callers_compute_each_spelling_once(cluster: CountedCluster, *, in_app: bool) -> None:
+    async def call(number: int) -> int:
+        await pass_time(number / 10)
+        return await (page("a", 1, 0.5) if number % 2 else page("a", 1, pause_s=0.5))
+
+    async def main() -> None:
+        for site.state in (1, 2):
+            assert set(await asyncio.gather(*map(call, range(30)))) == {site.state}
+            assert site.computed == 2 * site.state
+            assert [await site.cost(call(number)) for number in (0, 1)] == [(1, 1), (2, 2)]
+            await page.invalidate("a", 1, 0.5)
+
+    page = spelled(site := Site(cluster, in_app=in_app), 600)
+    cluster.run(main())
+
+
+def test_second_spelling_does_not_prolong_the_first_result(cluster: CountedCluster) -> None:
+    async def main() -> None:
+        await page("a", 1, 0.1)
+        await pass_time(1)
+        await page("a", 1, pause_s=0.1)
+        site.state = 1
+        await pass_time(1.5)
+        assert await page("a", 1, 0.1) == 1
+
+    page = spelled(site := Site(cluster), 2)
     cluster.run(main())
 
 

@@ -55,6 +55,9 @@ class CallKeys:
         if isinstance(ignore, str | bytes) or not isinstance(ignore, Iterable):
             raise InvalidRequest(f"ignore must be a list of parameter names, not {ignore!r}")
         self._ignored = {self._parameter(one, "ignore").name for one in ignore}
+        # The positions that certainly have ignored arguments. A call that fills one needs only its declared reading.
+        certain = self._positional if declared.keeps_positions else []
+        self._skipped = [at for at, name in enumerate(certain) if name in self._ignored]
         self._default_texts = {name: text_of(self._defaults[name]) for name in self._defaults.keys() - self._ignored}
 
     def of_call(self, args: tuple[object, ...], kwargs: _Named) -> tuple[bytes, ...]:
@@ -63,8 +66,15 @@ class CallKeys:
         Raises TypeError as the call would, and InvalidRequest for an unstable argument. If only some readings ignore
         that argument, the call may be right but cannot be identified, and `unstored` is among its keys.
         """
+        return self._keys_of(self._needed_readings(args, kwargs), args, kwargs)
+
+    def _needed_readings(self, args: tuple[object, ...], kwargs: _Named) -> list[_Reading]:
+        readings = self._readings(len(args), *kwargs)
+        return readings[:1] if self._skipped and self._skipped[0] < len(args) else readings
+
+    def _keys_of(self, readings: list[_Reading], args: tuple[object, ...], kwargs: _Named) -> tuple[bytes, ...]:
         values, defaults, keys = (*args, *kwargs.values(), *self._defaults.values()), self._default_texts, []
-        for reading in (readings := self._readings(len(args), *kwargs)):
+        for reading in readings:
             texts = {name: text_of(_taken(values, place)) for name, place in reading.items()}
             keys.append(key := self._key(texts))
             if defaults and key != self.unstored:
@@ -78,12 +88,19 @@ class CallKeys:
         """Return what a wrapper can see of a call beyond its key. That is "" if all arguments are positional."""
         if self._is_exact or not (kwargs or self._ignored or len(args) != len(self._positional)):
             return ""
+        if not self._ignored:
+            return f"{len(args)} {sorted(kwargs)}"
         # A wrapper that shifts the arguments can put one that counts at the position of an ignored parameter.
-        return f"{[*map(text_of, args)] if self._ignored else len(args)} {sorted(kwargs.keys() - self._ignored)}"
+        texts = ["" if at in self._skipped else text_of(value) for at, value in enumerate(args)]
+        return f"{texts} {sorted(kwargs.keys() - self._ignored)}"
+
+    def beside(self, key: bytes, label: bytes) -> bytes:
+        """Return the key for the result of a call whose own row is taken."""
+        return self._key({"beside": (key + label).hex()})
 
     def to_invalidate(self, args: tuple[object, ...], kwargs: _Named) -> list[bytes]:
         """Return the keys of a call, and those of its forms, under which release 0.6.0 can have a result."""
-        keys = [*self.of_call(args, kwargs)]
+        keys = [*self._keys_of(self._readings(len(args), *kwargs), args, kwargs)]
         if not (self._is_exact or self._ignored):
             given, named = [*map(text_of, args)], {name: text_of(value) for name, value in kwargs.items()}
             keys += map(self._key, self._forms(given, named))
@@ -101,7 +118,7 @@ class CallKeys:
 
     def values_of(self, parameter: str, args: tuple[object, ...], kwargs: _Named) -> list[Any]:
         """Return the values that a parameter has in the readings of a call that `of_call` has accepted."""
-        values, readings = (*args, *kwargs.values(), *self._defaults.values()), self._readings(len(args), *kwargs)
+        values, readings = (*args, *kwargs.values(), *self._defaults.values()), self._needed_readings(args, kwargs)
         return [*filter(text_of, [values[reading[parameter]] for reading in readings if parameter in reading])]
 
     def digest(self, parameter: str, value: object) -> str:

@@ -10,6 +10,8 @@ from inspect import Parameter, Signature
 from types import FunctionType
 from typing import Any, Final, NamedTuple
 
+from zkv.client.memo_forwarding import forwards_positions
+
 VARIADIC: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 _RETRYING: Final = ("tenacity", "backoff")  # these pass the arguments on unchanged, through further functions
 _LRU_CACHE: Final = type(cache(len))
@@ -30,6 +32,7 @@ class Declared(NamedTuple):
     own: int = 0  # how many further positional parameters those wrappers name
     passed: tuple[int, ...] = (0,)  # for each wrapper, how many leading parameters of the function it names too
     keywords: frozenset[object] = frozenset()  # the constants of the wrappers, which include each literal keyword
+    keeps_positions: bool = True  # each positional argument certainly reaches the parameter at its position
 
     def readings(self) -> list[Signature]:
         """Return the signatures that callers may see, beginning with the declared one."""
@@ -54,7 +57,7 @@ def declared_by(function: Any) -> Declared:
         is_decorated = hasattr(type(function).__call__, "__wrapped__")
         return declared_by(function.__call__) if is_decorated else Declared(inspect.signature(function))
     if type(function) is not FunctionType:
-        return Declared(inspect.signature(function), is_exact=False)
+        return Declared(inspect.signature(function), is_exact=False, keeps_positions=False)
     # A bare copy has no `__signature__`, which `functools.wraps` takes over from the inner function.
     bare = FunctionType(function.__code__, {}, None, function.__defaults__, function.__closure__)
     bare.__kwdefaults__ = function.__kwdefaults__
@@ -69,7 +72,9 @@ def declared_by(function: Any) -> Declared:
     same = len(names) if names == positional_names(signature)[: len(names)] else 0
     constants = [one if type(one) is tuple else (one,) for one in function.__code__.co_consts]
     passed = (same,) if inner.is_exact else (same, *inner.passed)
-    return Declared(signature, False, inner.own + len(names) - same, passed, inner.keywords.union(*constants))
+    keeps = inner.keeps_positions and positional_names(signature) == positional_names(inner.signature)
+    keeps = keeps and forwards_positions(function, vars(function)["__wrapped__"])
+    return Declared(signature, False, inner.own + len(names) - same, passed, inner.keywords.union(*constants), keeps)
 
 
 def positional_names(signature: Signature) -> list[str]:
@@ -86,5 +91,5 @@ def _supplied(declared: Declared, count: int, keywords: dict[str, Any]) -> Decla
     try:
         signature = inspect.signature(partial(stand_in, *[None] * count, **keywords))
     except ValueError:
-        return declared._replace(is_exact=False)
+        return declared._replace(is_exact=False, keeps_positions=False)
     return declared._replace(signature=signature, passed=tuple(max(0, at - count) for at in declared.passed))

@@ -8,20 +8,23 @@ An invalidation deletes a generation. So one that expires or is evicted can only
 no invalidation. Tokens are values and not versions, because a restore changes versions.
 
 A generation has a TTL, which callers extend so that it outlasts their results. An outdated result stays until it
-expires, is evicted, or is replaced by a claim. Each further key of a call is a generation too. Another form of the call
-can have its result under that key, and then the two replace each other.
+expires, is evicted, or is replaced by a claim.
+
+Each further key of a call is a generation too, and so is its own row if that is taken. Such a row can hold the result
+of another call. Its token is then a digest of its version and value, so it also is valid only until a deletion.
 """
 
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import blake2b
+from math import inf
 from typing import Final, TypeAlias, TypeVar
 
 from zkv import limits
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
-from zkv.core.client.memo_entry import CLAIM, UNLABELLED, Hit, Labels, MemoEntry, MemoPolicy, hit_in
+from zkv.core.client.memo_entry import CLAIM, UNLABELLED, Hit, Labels, MemoEntry, MemoPolicy, hit_in, is_token, label_in
 from zkv.core.client.request import READ, WITH_TTL, KeyRequest
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.tables import TableCodec
@@ -34,7 +37,6 @@ Keys: TypeAlias = tuple[bytes, ...]  # of a call's row, and then of its generati
 StoredRows: TypeAlias = dict[bytes, bytes | None]  # by key, each with its version and remaining time
 _TOKEN: Final = b"#"  # the first byte of a token, so a function without groups sees no result in a stamped row
 _DIGEST_BYTES: Final = 12
-_TOKEN_BYTES: Final = len(_TOKEN) + 2 * _DIGEST_BYTES
 
 
 def read_rows(table: str, keys: Keys) -> KeyRequest[StoredRows]:
@@ -47,11 +49,21 @@ def current_hit(codec: TableCodec[T], keys: Keys, rows: StoredRows, labels: Labe
     """Return the call's result if its stamp is that of the generations, or else None."""
     stamp = b""
     for key in keys[1:]:
-        if (generation := rows[key]) is None:
+        if (generation := rows[key]) is None or (token := _token_in(unpack_row_with_ttl(generation)[0])) is None:
             return None
-        stamp += generation[-_TOKEN_BYTES:]
+        stamp += token
     stored = rows[keys[0]]
     return None if stored is None else hit_in(codec, keys[0], unpack_row_with_ttl(stored)[0].value, stamp, labels)
+
+
+def _token_in(row: Row) -> bytes | None:
+    if is_token(row.value):
+        return row.value
+    return None if label_in(row.value) is None else _token_of(b"%d %b" % (row.version, row.value))
+
+
+def _token_of(unique: bytes) -> bytes:
+    return _TOKEN + blake2b(unique, digest_size=_DIGEST_BYTES).hexdigest().encode()
 
 
 @dataclass(slots=True)
@@ -61,17 +73,27 @@ class _Generation:
     key: bytes
     token: bytes
     version: int = 0
-    expires_ms: int = 0
-    replaces: int | None = None  # the version of a result or claim under its key
+    expires_ms: float = 0  # infinite if this caller must not extend it
+    replaces: int | None = None  # the version of a claim under its key
 
 
 class GroupedEntry(MemoEntry[T]):
-    """A `MemoEntry` of a function with groups. `rows` is what this call has read with `read_rows`."""
+    """A `MemoEntry` of a function with groups. `rows` is what this call has read with `read_rows`.
+
+    `taken` is the call's own row, if it uses its second one. It lets that row expire, and can then have it back.
+    """
 
     def __init__(
-        self, codec: TableCodec[T], keys: Keys, policy: MemoPolicy, clock: Callable[[], int], rows: StoredRows
+        self,
+        codec: TableCodec[T],
+        keys: Keys,
+        policy: MemoPolicy,
+        clock: Callable[[], int],
+        rows: StoredRows,
+        taken: bytes = b"",
     ) -> None:
         super().__init__(codec, keys[0], policy, clock)
+        self._taken = taken
         self._keys = keys
         self._first_rows = rows
         self._reads = 0
@@ -95,10 +117,11 @@ class GroupedEntry(MemoEntry[T]):
 
     def _generation(self, key: bytes, stored: bytes | None, owner: bytes) -> _Generation:
         row, left_ms = (None, 0) if stored is None else unpack_row_with_ttl(stored)
-        if row is None or len(row.value) != _TOKEN_BYTES or not row.value.startswith(_TOKEN):
-            unique = blake2b(b"%d %b %b" % (self._reads, owner, key), digest_size=_DIGEST_BYTES)
-            return _Generation(key, _TOKEN + unique.hexdigest().encode(), replaces=row.version if row else None)
-        return _Generation(key, row.value, row.version, self._clock() + (left_ms or 0))
+        if row is None or (token := _token_in(row)) is None:
+            proposed = _token_of(b"%d %b %b" % (self._reads, owner, key))
+            return _Generation(key, proposed, replaces=row.version if row else None)
+        may_extend = key != self._taken and is_token(row.value)  # a result must not outlast its TTL
+        return _Generation(key, token, row.version, self._clock() + (left_ms or 0) if may_extend else inf)
 
     def _claim(self, owner: bytes, row: Row | None) -> Steps[None]:
         """Write the claim and the missing generations in one round trip. The claim counts only if all are written."""

@@ -5,6 +5,7 @@ is a row of another table, which changes in one transaction with the invalidatio
 
 In most runs the function has groups. Its three calls then lie in two groups, and an invalidation covers one call, one
 group or all. Each call has its own inputs. The rows lie on both sides of a key at which tables are split.
+In half of the runs, callers have two labels, so that one of them finds the call's row taken.
 """
 
 from itertools import count
@@ -12,7 +13,7 @@ from typing import Final, NamedTuple
 
 from zkv.core.client import operations as op
 from zkv.core.client.memo_deletion import drop_results
-from zkv.core.client.memo_entry import MemoEntry, MemoPolicy, hit_in
+from zkv.core.client.memo_entry import UNLABELLED, Labels, MemoEntry, MemoPolicy, hit_in
 from zkv.core.client.memo_groups import GroupedEntry, Keys, current_hit, read_rows
 from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.tables import TableCodec
@@ -32,6 +33,7 @@ _GROUPED: Final[tuple[Keys, ...]] = (
     (b"t/memo:2", b"h/memo#", b"h/memo#a"),
     (b"h/memo:3", b"h/memo#", b"t/memo#b"),
 )
+_TWO_LABELS: Final[tuple[Labels, ...]] = (UNLABELLED, (b"~" + b"0" * 24,))
 
 
 class _Inputs(NamedTuple):
@@ -48,6 +50,7 @@ class MemoizedCalls:
         rng = scene.world.rng("memoized calls")
         self._table, self._source_table = rng.sample(TABLES, 2)
         self._calls = rng.choice([_PLAIN, _RELEASES, _GROUPED[:1], _GROUPED])
+        self._labels = rng.choice([_TWO_LABELS[:1], _TWO_LABELS])
         self._rows = [(self._table, key) for key in sorted({key for keys in self._calls for key in keys})]
         self._rows += [(self._source_table, _source(keys)) for keys in self._calls]
         self._codec: TableCodec[tuple[int, int]] = TableCodec(self._table, tuple[int, int])
@@ -88,19 +91,27 @@ class MemoizedCalls:
     def _result(self, worker: Worker, keys: Keys) -> Steps[tuple[int, int]]:
         policy = MemoPolicy(worker.rng.choice([0.05, 0.3, 3_600]), worker.scene.lengthened_ms(300) / 1_000, wait_s=1)
         clock = worker.client.clock.now_ms
-        if len(keys) == 1:
-            row = yield from result_of(op.get(keys[0], table=self._table))
-            hit, entry = hit_in(self._codec, keys[0], row), MemoEntry(self._codec, keys[0], policy, clock)
-        else:
-            rows = yield from result_of(read_rows(self._table, keys))
-            hit, entry = current_hit(self._codec, keys, rows), GroupedEntry(self._codec, keys, policy, clock, rows)
-        return (yield from self._miss(worker, keys, entry)) if hit is None else hit.value
+        codec, labels = self._codec, worker.rng.choice(self._labels)
+        for used, taken in (keys, b""), ((keys[0] + b":second" + labels[0], *keys), keys[0]):
+            if len(used) == 1:
+                row = yield from result_of(op.get(used[0], table=self._table))
+                hit, entry = hit_in(codec, used[0], row, b"", labels), MemoEntry(codec, used[0], policy, clock)
+            else:
+                rows = yield from result_of(read_rows(self._table, used))
+                hit, entry = (
+                    current_hit(codec, used, rows, labels),
+                    GroupedEntry(codec, used, policy, clock, rows, taken),
+                )
+            entry.labels = labels
+            if hit := hit or (yield from entry.find(b"%d" % next(self._owners))):
+                return hit.value
+            if not entry.is_taken:
+                break
+        return (yield from self._miss(worker, keys, entry))
 
     def _miss(self, worker: Worker, keys: Keys, entry: MemoEntry[tuple[int, int]]) -> Steps[tuple[int, int]]:
-        """Wait or compute. After an error, the claim stays until it expires, like that of a killed caller."""
+        """Compute. After an error, the claim stays until it expires, like that of a killed caller."""
         rng = worker.rng
-        if (hit := (yield from entry.find(b"%d" % next(self._owners)))) is not None:
-            return hit.value
         result = yield from self._read_inputs(keys)
         for pause_s in rng.choice([[0.0], [0.05], [0.1] * 4, [0.5]]):  # the last one outlasts the claim
             yield Pause(pause_s)

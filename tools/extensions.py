@@ -95,7 +95,7 @@ _CALLED: Final = (
     *("client/lazy.py", "client/memoized.py", "client/memo_keys.py", "client/memo_entry.py"),
     *("client/memo_groups.py", "client/group_keys.py", "client/memo_labels.py", "client/memo_forwarding.py"),
     "client/files.py",
-    "client/tasks/declared_fields.py",
+    *("client/tasks/declared_fields.py", "client/tasks/keys.py"),
     "client/tasks/dropped_fields.py",  # it has an heir of `str`
     *(f"large_values/{name}.py" for name in ("files", "reads", "whole_reads")),
     "client/large_values/uploads.py",

@@ -1,13 +1,19 @@
 """What `@app.task` reads from a function, and what it refuses. No test here reaches a cluster."""
 
 from dataclasses import dataclass
-from datetime import UTC, date, datetime
+from datetime import UTC, date, datetime, timedelta, timezone
+from decimal import Decimal
+from enum import Enum
 from functools import wraps
 from typing import Any
+from uuid import UUID
 
 import pytest
+from bson import Binary, Decimal128, Int64, ObjectId, Timestamp
 
 import zkv
+from zkv.client.memo_keys import CallKeys
+from zkv.client.migrations.queues import _unusable_tasks
 from zkv.client.tasks.definitions import TaskDefinition
 from zkv.client.tasks.signature import Call
 
@@ -157,3 +163,71 @@ def test_error_within_a_key_reaches_the_caller_unchanged() -> None:
     task = defined("def f(a: int): ...", key=lambda a: "user" + a, concurrency=1)
     with pytest.raises(TypeError, match="concatenate"):
         task.key_of(Call((7,), {}, {}))
+
+
+class OwnId(ObjectId): ...
+
+
+Plan = Enum("Plan", {"FREE": "free", "HALF": 0.5})
+NOON = datetime(2030, 1, 2, 12, tzinfo=UTC)
+EQUAL_IDS = [
+    ["7", 7, Int64(7), 7.0, Decimal("7.00"), Decimal128("7.0")],
+    ["0" * 24, ObjectId(bytes(12)), OwnId(bytes(12))],
+    [str(UUID(int=1)), UUID(int=1)],
+    ["free", Plan.FREE],
+    [0.5, Plan.HALF],
+    [NOON, NOON.astimezone(timezone(timedelta(hours=2)))],
+    [EVENT, {"day": EVENT.day}],
+    [("a", UUID(int=1)), ["a", str(UUID(int=1))]],
+    *([one] for one in (NOON.date(), b"7", Binary(b"7", 128), Timestamp(7, 0), ("a", None), ("b", None))),
+]
+
+
+def test_each_id_of_a_document_is_a_key() -> None:
+    task = defined("def f(a): ...", key=lambda a: a, concurrency=1)
+    keys = [{task.key_of(Call((one,), {}, {})) for one in equal} for equal in EQUAL_IDS]
+    assert [*map(len, keys)] == [1] * len(set().union(*keys))
+    assert keys[0] == {"7"}
+    for wrong in None, object(), float("nan"):
+        with pytest.raises(zkv.InvalidRequest, match="id of a document"):
+            task.key_of(Call((wrong,), {}, {}))
+
+
+def test_each_id_of_a_document_is_a_group() -> None:
+    keys = CallKeys(lambda a: a, "f")
+    for equal in EQUAL_IDS:
+        assert all(keys.of_call((one,), {}) and keys.values_of("a", (one,), {}) == [one] for one in equal)
+    assert len({keys.digest("a", equal[0]) for equal in EQUAL_IDS}) == len(EQUAL_IDS)
+    assert keys.digest("a", OwnId(bytes(12))) == keys.digest("a", "0" * 24)
+    assert keys.of_call((Int64(7),), {}) == keys.of_call((7,), {})
+    assert keys.of_call((OwnId(),), {}) != keys.of_call((OwnId(),), {})
+
+
+async def awaited_key(a: str) -> str:
+    return a
+
+
+@pytest.mark.parametrize(
+    ("source", "key", "problem"),
+    [
+        ("def f(a: str, b: int = 1): ...", lambda a: a, "all arguments"),
+        ("def f(a: str, *, b: int = 1): ...", lambda a, c: a, "all arguments"),
+        ("def f(txn: zkv.Transaction, a: str): ...", lambda txn, a: a, "no transaction"),
+        ("def f(a: str, b: int = 1, **more): ...", lambda a, **_: a, "all arguments"),
+        ("def f(a: str): ...", awaited_key, "coroutine"),
+        ("def f(a: 'Missing'): ...", str, "cannot be evaluated"),
+        ("def f(a: 'Later', *, b: int = 1): ...", lambda one, b: one.day, ""),
+        ("def f(a: str): ...", str, ""),
+        ("def f(a: str): ...", with_database(lambda database, event: event), ""),
+        ("def f(*names: str): ...", lambda first, *_: first, ""),
+    ],
+)
+def test_check_reports_what_a_declaration_shows(source: str, key: Any, problem: str) -> None:
+    findings = [*_unusable_tasks(defined(source, key=key, concurrency=1).app)]
+    assert [problem in one.detail for one in findings] == [True] * bool(problem)
+
+
+def test_check_computes_the_key_of_a_schedule() -> None:
+    task = defined("def f(a: str = ''): ...", key=lambda a: a[0], concurrency=1, cron="* * * * *")
+    [finding] = _unusable_tasks(task.app)
+    assert "IndexError" in finding.detail

@@ -36,3 +36,7 @@ def test_retry_keeps_the_tick_and_a_new_key_keeps_the_order() -> None:
         assert set(ticks) == {ticks[0].replace(microsecond=0)}
         with pytest.raises(zkv.InvalidRequest, match="without cron"):
             app.task(name="other", skip_if_unfinished=True)(apply)
+
+        app.task(name="misfit", key=lambda account: account, concurrency=1)(apply)
+        assert [(one.kind, one.subject) for one in app.migrate(check=True).problems] == [("task", "misfit")]
+        assert app.migrate().passed

@@ -20,6 +20,7 @@ from zkv.core.client.object_state import BOOKKEEPING, attributes_of, fields_of, 
 
 # `str` gives the whole value of these classes. A subclass can have more state, so it does not count.
 _WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, date, timedelta, Decimal, UUID})
+_BSON_MODULES: Final = ("bson.binary", "bson.decimal128", "bson.timestamp", "bson.datetime_ms")  # of further ids
 
 
 def written(value: Any) -> str:
@@ -27,6 +28,8 @@ def written(value: Any) -> str:
     kind: Any = type(value)
     if kind is int or kind is str:  # `str` of an int limits the number of digits
         return f"builtins.int('{value:#x}')" if kind is int else f"builtins.str({value!a})"
+    if kind.__module__ == "bson.int64":  # the store returns a large int in this class
+        return written(int(value))
     if isinstance(value, PurePath) and kind.__module__.partition(".")[0] == "pathlib":
         # The module of these classes depends on the version of Python.
         return f"{'windows_' if isinstance(value, PureWindowsPath) else ''}path({str(value)!a})"
@@ -40,6 +43,21 @@ def text_of(value: object) -> str:
         return written(value)
     except (TypeError, RecursionError):
         return ""
+
+
+def id_as_text(value: object) -> str | None:
+    """Return the text of an id that a URL or a job may carry as text, or None for any other value."""
+    if isinstance(value, Enum) and isinstance(value.value, str | int):
+        value = value.value
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, int):
+        return str(Decimal(value))  # `str` of an int limits the number of digits
+    return str(value) if _is_generated_id(value) else None
+
+
+def _is_generated_id(value: object) -> bool:
+    return isinstance(value, UUID) or any(map(is_object_id, type(value).__mro__))
 
 
 def full_name(defined: Any) -> str:
@@ -98,6 +116,8 @@ def _scalar_text(value: Any) -> str | None:
         return str(value)
     if kind is bytes:
         return bytes.hex(value)
+    if kind.__module__ in _BSON_MODULES and hasattr(kind, "_type_marker"):
+        return str(sys.modules["bson"].encode({"": value}).hex())
     if kind in (datetime, time):
         return f"{value} {value.fold} {_zone_text(value)}"
     if isinstance(value, Flag):
@@ -134,8 +154,12 @@ def _parts(value: Any) -> list[str]:
     if layout.is_record:
         return _parts(_record_state(value, fields_of(value) | attributes)) + _content(base, value)
     if isinstance(value, str | PurePath) or (isinstance(value, tuple) and hasattr(kind, "_fields")):
-        return _content(base, value) + ([f"attributes={written(attributes)}"] if attributes else [])
-    raise TypeError(f"it is or contains a value of type {kind.__name__}")
+        content = _content(base, value)
+    elif _is_generated_id(value):  # libraries have subclasses of both
+        content = [ascii(str(value))]
+    else:
+        raise TypeError(f"it is or contains a value of type {kind.__name__}")
+    return content + ([f"attributes={written(attributes)}"] if attributes else [])
 
 
 def _content(base: Any, value: Any) -> list[str]:

@@ -3,19 +3,15 @@
 import inspect
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from decimal import Decimal
-from enum import Enum
 from functools import lru_cache
 from hashlib import blake2b
 from inspect import Parameter
 from itertools import chain, combinations, count, product
 from typing import Any, Final, TypeAlias
-from uuid import UUID
 
-from zkv.client.memo_arguments import text_of, written
+from zkv.client.memo_arguments import id_as_text, text_of, written
 from zkv.client.memo_names import function_name
 from zkv.client.memo_signatures import VARIADIC, declared_by, positional_names
-from zkv.core.client.codec_hooks import is_object_id
 from zkv.core.client.operations import key_bytes
 from zkv.core.formats import apps
 from zkv.errors import InvalidRequest
@@ -123,14 +119,8 @@ class CallKeys:
 
     def digest(self, parameter: str, value: object) -> str:
         """Return the digest of a group's value. An id has the group of its text, which a URL or a job may carry."""
-        if isinstance(value, Enum) and isinstance(value.value, str | int):
-            value = value.value
-        if isinstance(value, str):
-            value = str.__str__(value)
-        elif isinstance(value, int):
-            value = str(Decimal(value))  # `str` of an int limits the number of digits
-        elif isinstance(value, UUID) or is_object_id(type(value)):
-            value = str(value)
+        if (text := id_as_text(value)) is not None:
+            value = text
         return blake2b(f"{parameter}={self._written(parameter, value)}".encode(), digest_size=20).hexdigest()
 
     def _parameter(self, name: object, option: str) -> Parameter:

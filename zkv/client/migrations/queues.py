@@ -1,5 +1,7 @@
 """Compares the stored jobs and schedules of an app with its tasks."""
 
+from collections.abc import Iterator
+
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, count_in
 from zkv.client.tasks.definitions import AppTasks
 from zkv.client.tasks.signature import WouldDrop
@@ -11,12 +13,24 @@ from zkv.errors import InvalidRequest
 
 
 def migrate_queues(tasks: AppTasks, report: MigrationReport, *, prune: bool) -> Steps[None]:
-    """Report or drop the undeclared schedules. A check also reports the jobs that this code cannot run."""
+    """Report or drop the undeclared schedules. A check also reports the jobs that this code cannot queue or run."""
+    if report.is_check:
+        report.problems += _unusable_tasks(tasks)
     for queue in (yield from stored_queues(tasks.name)):
         rows = TaskRows(tasks.name, queue)
         yield from _schedules(rows, tasks, report, prune=prune)
         if report.is_check:
             yield from _check_jobs(rows, tasks, report)
+
+
+def _unusable_tasks(tasks: AppTasks) -> Iterator[MigrationFinding]:
+    """A declaration raises none of these errors, because a program can work without ever using that task."""
+    for task in tasks.by_name.values():
+        try:
+            task.check()
+        except InvalidRequest as error:
+            detail = f"{error.what}; {error.advice}"
+            yield MigrationFinding("task", task.name, "the task cannot be used", detail=detail)
 
 
 def _schedules(rows: TaskRows, tasks: AppTasks, report: MigrationReport, *, prune: bool) -> Steps[None]:

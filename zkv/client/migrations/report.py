@@ -16,7 +16,7 @@ class MigrationFinding:
     """One difference between the code and the cluster.
 
     - `kind`: "migration", "form", "index" or "schedule"; for a problem "failed", "invalid", "duplicates" or "jobs".
-      "weakened" is a problem or a warning about a unique rule or a search.
+      "weakened" is a problem or a warning about a unique rule or a search. "task" is a task that cannot be used.
     - `subject`: the collection or task. `what`: the step or the problem.
     - `count` of the documents or jobs, and up to five of their ids as `examples`. `detail` is about the first.
     """

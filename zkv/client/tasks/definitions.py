@@ -13,6 +13,7 @@ from zkv.client.app_connections import AppConnection, AsyncAppConnection
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.client import Client
 from zkv.client.queues import surroundings
+from zkv.client.tasks.keys import key_of, require_fitting_key
 from zkv.client.tasks.running_job import RunningJob, use_own_decimal_context
 from zkv.client.tasks.signature import Call, TaskSignature
 from zkv.client.transaction import Transaction
@@ -34,7 +35,7 @@ class TaskArguments(TypedDict, total=False):
     final: type[BaseException] | tuple[type[BaseException], ...]
     time_limit_s: Duration | None
     result_ttl_s: Duration
-    key: Callable[..., str | int] | None
+    key: Callable[..., object] | None
     concurrency: int | None
     rate: str | None
     cron: str | None
@@ -146,19 +147,21 @@ class TaskDefinition:
 
     def key_of(self, call: Call) -> str:
         """Return the key whose limits apply to a call."""
-        if self._key is None:
-            return ""
-        whole = self.signature.with_defaults(call)
+        return "" if self._key is None else key_of(self.name, self._key, self.signature.with_defaults(call))
+
+    def check(self) -> None:
+        """Raise InvalidRequest if the declaration shows that each `enqueue`, or the start of a worker, would fail.
+
+        The module must be imported completely. `key` runs only for a schedule, as it does in a worker.
+        """
+        signature = self.signature
+        if self._key is not None:
+            require_fitting_key(self.name, self._key, signature)
         try:
-            key = self._key(*whole.args, **whole.kwargs)
-        except TypeError as error:
-            if error.__traceback__ and error.__traceback__.tb_next:
-                raise  # the arguments fit, and the code of `key` has failed
-            advice = "let `key` take all arguments of the task, also those with defaults, but no transaction"
-            raise InvalidRequest(f"the key of task {self.name} cannot be computed: {error}", advice=advice) from error
-        if not isinstance(key, str | int):
-            raise InvalidRequest(f"the key of task {self.name} must be a str or an int, not {type(key).__name__}")
-        return str.__str__(key) if isinstance(key, str) else str(int(key))  # an enum counts as its value
+            self.worker_options()
+        except Exception as error:  # `key` is the user's code
+            what = f"task {self.name} has no key for its schedule: {error!r}"
+            raise InvalidRequest(what, advice="let `key` return one for the defaults of the parameters") from error
 
     def _read_signature(self) -> TaskSignature:
         signature = TaskSignature(self.name, self.function, self._may_drop)

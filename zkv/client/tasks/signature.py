@@ -109,6 +109,7 @@ class TaskSignature:
         self._parts = {one.name: self._part(one, hints.get(one.name, Any)) for one in parameters}
         self._with_models = [one.name for one in parameters if needs_pydantic(hints.get(one.name))]
         self.required = [one.name for one in parameters if one.default is one.empty and one.kind not in _VARIADIC]
+        self.is_variadic = any(one.kind in _VARIADIC for one in parameters)
         self._positional = [one.name for one in parameters if one.kind <= Parameter.POSITIONAL_OR_KEYWORD]
         self._result = _Part(f"the result of task {name}", hints.get("return", Any))
         self.has_result = hints["return"] is not NoneType if "return" in hints else _returns_a_value(function)
@@ -150,6 +151,11 @@ class TaskSignature:
         bound = self._bound(call)
         bound.apply_defaults()
         return Call(bound.args, bound.kwargs, call.trace)
+
+    def blank_call(self) -> Call:
+        """Return a call in the form of `with_defaults`, with None for each argument that is not variadic."""
+        keywords = [one.name for one in self._signature.parameters.values() if one.kind is Parameter.KEYWORD_ONLY]
+        return Call((None,) * len(self._positional), dict.fromkeys(keywords), {})
 
     def encode_result(self, value: object) -> bytes | None:
         """Return the stored form of a result, or None if the task has none. Raises CodecError."""

@@ -16,6 +16,7 @@ _CURRENCIES: Final = frozenset((*_CODES.split(), *_SIGNS.split()))
 _SPELLINGS: Final = str.maketrans({"\u2212": "-", "\u2013": "-", "\u200e": None, "\u200f": None})
 # A point after a letter ends an abbreviation, as in `Fr.4.50`. Any other one before a digit begins the number.
 _PARTS: Final = re.compile(r"([^0-9]*?)((?:(?<![^\W\d])[.,])?[0-9](?:.*[0-9])?)(?:[.,]--?)?([^0-9]*)")
+_PLAIN: Final = re.compile(r"-?(?!0[0-9])[0-9](?:[0-9.,]*[0-9])?")  # a shortcut for the usual cell
 _CURRENCY: Final = re.compile(r"[^-+()\s]+")
 _NEGATIVE: Final = (("-", ""), ("", "-"), ("(", ")"))  # the signs before and after the digits
 _POSITIVE: Final = (("", ""), ("+", ""))
@@ -31,6 +32,8 @@ class Amount(NamedTuple):
 
 def split_amount(text: str) -> Amount:
     """Take the currency, the signs and any leading zeros from a number. Raises ValueError for other additions."""
+    if _PLAIN.fullmatch(text):
+        return Amount(text, "")
     text = text.translate(_SPELLINGS)
     if not re.search("[0-9]", text) and re.search(r"[^-+()\s.,]", text):
         text = text.replace("-", "0", 1)  # the accounting format shows zero as `$ -`

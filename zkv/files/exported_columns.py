@@ -2,6 +2,7 @@
 
 import math
 import shlex
+from collections import Counter
 from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import Any, Final
@@ -22,6 +23,7 @@ _KINDS: Final[dict[type, tuple[str, ...]]] = {  # the types of `--type` that res
     Decimal128: ("decimal",),
     ObjectId: ("objectid",),
 }
+_PRINTED: Final = frozenset((str, int, Int64, float, ObjectId, Decimal128))
 _UUID_BYTES: Final = 16
 
 
@@ -33,17 +35,21 @@ class ExportedColumns:
         self._remark = remark
         self._kinds: dict[str, tuple[str, ...]] = {}  # those that restore all values of a column so far
         self._with_null: set[str] = set()
-        self._counts: dict[str, int] = {}  # of the documents that have the field
+        self._counts = Counter[str]()  # of the documents that have the field
         self._documents = 0
+        self._last_names: list[str] = []
 
     def cells(self, document: dict[str, Any]) -> dict[str, str]:
         """Return the cell of each field."""
         self._documents += 1
         fields = without_repeated_names(document, self._remark)
         cells = {name: self._cell(name, value) for name, value in fields.items()}
-        places = [self.places.setdefault(name, len(self.places)) for name in cells]
-        if places != sorted(places):
-            self._remark("an import puts the fields in the order of the columns")
+        self._counts.update(cells.keys())
+        if (names := list(cells)) != self._last_names:
+            self._last_names = names
+            places = [self.places.setdefault(name, len(self.places)) for name in names]
+            if places != sorted(places):
+                self._remark("an import puts the fields in the order of the columns")
         if not cells.get("_id", "").strip() and not has_content(list(cells.values())):
             self._remark("an import skips a row whose cells are all empty")
         if max(map(len, cells.values()), default=0) > FIELD_CHARACTERS_MAX:
@@ -77,28 +83,28 @@ class ExportedColumns:
         return (self._kinds.get(name, ("json",)) or (_TEXT,))[0]
 
     def _cell(self, name: str, value: Any) -> str:
-        self._counts[name] = self._counts.get(name, 0) + 1
         if value is None:
             self._with_null.add(name)
             return ""
-        kinds = _kinds_of(value)
+        kinds = _KINDS.get(type(value)) or _kinds_of(value)
         if (known := self._kinds.setdefault(name, kinds)) != kinds:
             self._kinds[name] = tuple(kind for kind in known if kind in kinds)
+        if type(value) in _PRINTED:
+            return str(value)
         if isinstance(value, datetime):
             return value.isoformat(timespec="milliseconds") + "Z"
-        if type(value) in (str, int, Int64, float, ObjectId, Decimal128):
-            return str(value)
         return extended_json(value, self._remark)
 
 
 def _kinds_of(value: object) -> tuple[str, ...]:
+    """As `_KINDS`, for the other classes."""
     if isinstance(value, Int64):
         return ("long",) if -(2**31) <= value < 2**31 else ("int", "long", "json")
     if isinstance(value, float):
         return ("float", "json") if math.isfinite(value) else ("float",)
     if isinstance(value, Binary) and (value.subtype, len(value)) == (UUID_SUBTYPE, _UUID_BYTES):
         return ("uuid", "json")
-    return _KINDS.get(type(value), ("json",))
+    return ("json",)
 
 
 def _is_title(name: str) -> bool:

@@ -60,4 +60,21 @@ FAULTS = (
         "None, feed.resolved",
         "None, max(one.resolved for one in feed.ranges)",
     ),
+    Mutant(
+        "commit times stand still after a correction of the clocks",
+        "98",
+        "shards set no marks for hours, so a stream from a new copy is refused",
+        (Edit("zkv/core/coordinator/nodes/time_of_day.py", "later_by(self.highest, step_ms)", "self.highest"),),
+        seeds=0,
+        tests=("tests/core/coordinator/test_time_of_day.py",),
+        why="simulated shards do not drop their changes so soon",
+    ),
+    Mutant(
+        "the time of a read is inexact after a correction of the clocks",
+        "98",
+        "a stream from a new copy repeats old events, or is refused",
+        (Edit("zkv/gateway/mongo/operation_time.py", " and not only_reads", ""),),
+        seeds=5,
+        include=("crossed", "stream times", "corrected clocks"),
+    ),
 )

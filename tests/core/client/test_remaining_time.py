@@ -4,6 +4,7 @@ from msgspec import structs
 
 from tests.core.client.fake_cluster import FakeCluster
 from zkv.core.client import operations as ops
+from zkv.core.client.request import STAMPED
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.versions import PROTOCOL_VERSION
@@ -43,4 +44,11 @@ def test_node_is_asked_again_for_its_protocol() -> None:
     cluster = Nodes(PROTOCOL_VERSION)
     cluster.lost_welcomes = 5  # more than one of each node
     assert cluster.result(ops.get_entry("k")) is None
+    assert cluster.lost_welcomes == 0
+
+
+def test_stamped_read_waits_until_its_node_has_stated_a_protocol() -> None:
+    cluster, request = Nodes(PROTOCOL_VERSION), ops.get("k")
+    cluster.lost_welcomes, request.level = 5, STAMPED
+    assert cluster.result(request) is None
     assert cluster.lost_welcomes == 0

@@ -11,7 +11,7 @@ from zkv import limits
 from zkv.core.access.rules import Right
 from zkv.core.node.grants.changed_keys import changed_by_groups
 from zkv.core.protocol.required_rights import right_for
-from zkv.core.raft.messages import EntryKind
+from zkv.core.raft.messages import EntryKind, Member
 from zkv.core.shard import records
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckVersion, PutBlock
 from zkv.core.shard.block_puts import DamagedBlock, with_valid_blocks, without_blocks
@@ -22,6 +22,7 @@ from zkv.core.shard.transactions.locks import LOCKED
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import hash_partition
+from zkv.ids import NodeId, ReplicaId
 
 
 def block(*keys: bytes, value: bytes = b"value", ttls_ms: tuple[int, ...] = ()) -> PutBlock:
@@ -80,6 +81,18 @@ def test_no_older_node_gets_a_block() -> None:
     trio = Trio()
     trio.machines[trio.others(trio.leader())[0]].protocol = 7
     trio.pass_ms(1_000, 25)
+    assert type(results(trio.answer(trio.leader(), batch(1, GOOD))[0])[0]) is Failed
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_no_learner_of_unknown_version_gets_a_block(is_applied: bool) -> None:
+    trio = Trio()
+    host = trio.machines[trio.leader()].node.host
+    trio.pass_ms(300)
+    replica = host.activate(host.hosted[SHARD])
+    assert replica.propose_membership("learn", Member(ReplicaId(14), NodeId("n4"), 1), 1) is None
+    if is_applied:
+        trio.run(lambda: bool(replica.membership.learners))
     assert type(results(trio.answer(trio.leader(), batch(1, GOOD))[0])[0]) is Failed
 
 

@@ -19,7 +19,7 @@ from zkv.core.client.codec_hooks import is_object_id
 from zkv.core.client.object_state import BOOKKEEPING, attributes_of, fields_of, layout_of
 
 # `str` gives the whole value of these classes. A subclass can have more state, so it does not count.
-_WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, date, timedelta, Decimal, UUID})
+_WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, date, timedelta, UUID})
 _BSON_MODULES: Final = ("bson.binary", "bson.decimal128", "bson.timestamp", "bson.datetime_ms")  # of further ids
 
 
@@ -114,6 +114,8 @@ def _scalar_text(value: Any) -> str | None:
     kind = type(value)
     if kind in _WRITTEN_BY_STR or is_object_id(kind):
         return str(value)
+    if kind is Decimal:
+        return str(value).replace("e", "E")  # the caller's decimal context chooses the letter
     if kind is bytes:
         return bytes.hex(value)
     if kind.__module__ in _BSON_MODULES and hasattr(kind, "_type_marker"):

@@ -12,6 +12,7 @@ from uuid import UUID
 from zkv.client.models.building import by_either_library
 from zkv.client.models.shapes import Shape
 from zkv.client.models.text_forms import ALL_TEXTS, TIME_TEXTS, changed_texts, is_stored_as_text
+from zkv.documents.scalars.numbers import text_of
 
 _CHANGED: Final[dict[type, tuple[str, ...]]] = {  # as in `text_forms`
     int: (r"[^0-9-]|^0.|^-0",),
@@ -39,7 +40,7 @@ def read_key(shape: Shape, key: str) -> str:
     for annotation in shape.keys.annotations:
         with suppress(Exception):  # any error of a validator
             [read] = by_either_library(GenericAlias(dict, (annotation, None)), {key: None})
-            return str(read.value if isinstance(read, Enum) else read)
+            return text_of(read.value if isinstance(read, Enum) else read)
     return key
 
 

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
-from decimal import Decimal, DecimalException
+from decimal import Decimal, DecimalException, InvalidOperation
 from enum import Enum
 from functools import lru_cache
 from types import NoneType
@@ -33,7 +33,7 @@ from zkv.client.models.shapes import (
 )
 from zkv.client.models.text_forms import is_stored_as_text
 from zkv.core.client.codec_diagnosis import changed_part
-from zkv.documents.scalars.numbers import LONG_MAX, LONG_MIN
+from zkv.documents.scalars.numbers import LONG_MAX, LONG_MIN, decimal_context, text_of
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.values.decimals import as_decimal128
 from zkv.documents.values.order import sort_key
@@ -43,7 +43,7 @@ _AS_GIVEN: Final = frozenset((NoneType, str, bool, float, bytes))
 _FROM_TEXT: Final[dict[type, Any]] = {
     UUID: UUID,
     ObjectId: ObjectId,
-    Decimal: Decimal,
+    Decimal: lambda text: Decimal(text, decimal_context(1, InvalidOperation)),  # it reads all digits
     date: date.fromisoformat,
     datetime: datetime.fromisoformat,
 }
@@ -166,7 +166,7 @@ class Values:
     def _store_entries(self, entries: Mapping[Any, Any], shape: Shape, place: str) -> dict[str, Any]:
         stored = {}
         for key, value in entries.items():
-            name = str(key.value if isinstance(key, Enum) else key)
+            name = text_of(key.value if isinstance(key, Enum) else key)
             found = shape.field(name) if shape.models and not shape.entries.options else (name, shape.entries)
             if found is None:
                 raise Refused(f"{place} has no field `{name}`", "correct the name")

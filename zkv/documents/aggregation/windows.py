@@ -16,7 +16,7 @@ from zkv.documents.scalars.sizes import (
     size_of,
 )
 from zkv.documents.scalars.types import shown, type_name
-from zkv.documents.values.order import SortKey, number_key, sort_key
+from zkv.documents.values.order import SortKey, decimal_key, number_key, sort_key
 from zkv.limits import WORK_BYTES_MAX
 
 Window = Callable[[int], tuple[int, int]]  # from the place of a document to the places in its window: start, end
@@ -93,7 +93,7 @@ class Bounds(NamedTuple):
             return sort_key(add_units(point, self.unit, to_integer(distance) or 0, datetime.UTC))
         if isinstance(point, float):
             return number_key(point + to_double(distance))
-        return number_key(DECIMAL_CONTEXT.add(to_decimal(point), to_decimal(distance)))
+        return decimal_key(DECIMAL_CONTEXT.add(to_decimal(point), to_decimal(distance)))
 
 
 def _point(value: Any, unit: str | None) -> Any:

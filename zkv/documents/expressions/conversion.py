@@ -59,7 +59,7 @@ def to_text(value: Any) -> str:
             else base64.b64encode(value).decode()
         )
     if isinstance(value, int | Decimal128 | ObjectId | Timestamp):
-        return str(value)
+        return numbers.text_of(value)
     raise _unsupported(value, "string")
 
 

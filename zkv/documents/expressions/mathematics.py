@@ -29,6 +29,7 @@ _DECIMAL_FUNCTIONS: Final[dict[str, Callable[[Decimal], Decimal]]] = {
     },
 }
 _PRECISION_MIN, _PRECISION_MAX = -20, 100
+_ANY_ROUNDED: Final = numbers.decimal_context(400, decimal.InvalidOperation)
 
 
 def _check_number(name: str, value: Any, code: int = 28765) -> None:
@@ -102,7 +103,7 @@ def _rounding(name: str, rounding: str) -> Function:
         digits = _precision(name, places)
         if isinstance(value, int):
             return _round_whole(name, value, digits, rounding)
-        exact = decimal_of(value) if isinstance(value, Decimal128) else Decimal(value)
+        exact = decimal_of(value) if isinstance(value, Decimal128) else Decimal.from_float(value)
         if not exact.is_finite() or -int(exact.as_tuple().exponent) <= digits:
             return value
         rounded = _rounded(exact, digits, rounding)
@@ -112,8 +113,7 @@ def _rounding(name: str, rounding: str) -> Function:
 
 
 def _rounded(value: Decimal, digits: int, rounding: str) -> Decimal:
-    with decimal.localcontext(prec=400):
-        return value.quantize(Decimal((0, (1,), -digits)), rounding)
+    return value.quantize(Decimal((0, (1,), -digits)), rounding, _ANY_ROUNDED)
 
 
 def _precision(name: str, value: Any) -> int:

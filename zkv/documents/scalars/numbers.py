@@ -2,6 +2,9 @@
 
 The result has the widest type of the operands: int32, int64, double, Decimal128. A plain `int` is an int32 if it fits,
 else an int64, as `bson` encodes it.
+
+The engine runs in its caller's decimal context. So each operation on decimals names a context, or is exact in all:
+`Decimal.from_float` is, but `Decimal(0.1)` and `Decimal(1) < 0.1` can raise.
 """
 
 import decimal
@@ -23,9 +26,15 @@ INT_MIN, INT_MAX = -(1 << 31), (1 << 31) - 1
 LONG_MIN, LONG_MAX = -(1 << 63), (1 << 63) - 1
 _SMALL = 1 << 30  # the sum of two smaller numbers is an int32
 
+
+def decimal_context(digits: int, *traps: type[decimal.DecimalException]) -> decimal.Context:
+    """Return a context that takes no setting from `decimal.DefaultContext`, which a program can change."""
+    return decimal.Context(digits, decimal.ROUND_HALF_EVEN, -999_999, 999_999, 1, 0, [], list(traps))
+
+
 DECIMAL_CONTEXT = create_decimal128_context()
-_DIGITS_OF_DOUBLE = decimal.Context(prec=15)
-_ANY_QUOTIENT = decimal.Context(prec=12_400, traps=[])  # holds the largest Decimal128 divided by the smallest
+_DIGITS_OF_DOUBLE = decimal_context(15)
+_ANY_QUOTIENT = decimal_context(12_400)  # holds the largest Decimal128 divided by the smallest
 
 
 class Width(IntEnum):
@@ -68,7 +77,7 @@ def to_decimal(value: Number) -> Decimal:
     if isinstance(value, int):
         return Decimal(value)
     if not math.isfinite(value) or value == 0:
-        return Decimal(value)
+        return Decimal.from_float(value)
     rounded = _DIGITS_OF_DOUBLE.create_decimal(value)
     exponent = rounded.adjusted() - 14  # as MongoDB does, with zeros up to 15 digits
     return rounded.quantize(Decimal((0, (1,), exponent)), context=DECIMAL_CONTEXT)
@@ -77,6 +86,11 @@ def to_decimal(value: Number) -> Decimal:
 def from_decimal(value: Decimal) -> Decimal128:
     """Return the decimal as a BSON number, rounded to 34 digits."""
     return Decimal128(DECIMAL_CONTEXT.create_decimal(value))
+
+
+def text_of(value: object) -> str:
+    """Return `str(value)`, with a capital E in a decimal. `str` lets the decimal context choose that letter."""
+    return str(value).replace("e", "E") if isinstance(value, Decimal | Decimal128) else str(value)
 
 
 def to_double(value: Number) -> float:

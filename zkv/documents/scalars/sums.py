@@ -61,7 +61,7 @@ class Sum:
         double = self._high + self._low + self._whole if math.isfinite(self._high) else self._high
         if self._width == Width.DOUBLE:
             return double
-        parts = (Decimal(self._whole), Decimal(self._high), Decimal(self._low))
+        parts = (Decimal(self._whole), Decimal.from_float(self._high), Decimal.from_float(self._low))
         return Decimal128(functools.reduce(DECIMAL_CONTEXT.add, parts, self._decimal))
 
     def average(self) -> Number | None:

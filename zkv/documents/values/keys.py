@@ -86,7 +86,7 @@ def decoded_key(encoded: bytes) -> object:
         below = _double_at(content, 0)
         for double in (below, math.nextafter(below, math.inf)):
             number = Decimal(repr(double).removesuffix(".0"))
-            if not content[8] or _number(number) == content:
+            if not content[8] or _number(order.decimal_key(number)[1]) == content:
                 return number
     return None
 

@@ -157,14 +157,32 @@ def _key_of_subclass(value: object) -> SortKey:
     raise DocumentError(f"cannot encode a value of type {type(value).__name__} as BSON", ErrorCode.TypeMismatch)
 
 
-def number_key(value: float | Decimal) -> SortKey:
-    """Return the sort key of a double, or of a Python decimal that is no signaling NaN."""
+def number_key(value: float) -> SortKey:
+    """Return the sort key of a double."""
     return (NUMBER, value if value == value else NAN)
 
 
+def decimal_key(value: Decimal) -> SortKey:
+    """Return the sort key of a Python decimal."""
+    return (NUMBER, NAN if value.is_nan() else _OrderedDecimal(value))
+
+
 def _decimal(value: Decimal128) -> SortKey:
-    number = value.to_decimal()
-    return (NUMBER, NAN if number.is_nan() else number)
+    return decimal_key(value.to_decimal())
+
+
+def _with_doubles(compare: Callable[[Decimal, Any], bool]) -> Callable[[Decimal, Any], bool]:
+    return lambda self, other: compare(self, Decimal.from_float(other) if isinstance(other, float) else other)
+
+
+class _OrderedDecimal(Decimal):
+    """A decimal that can be ordered among doubles, also if the caller's decimal context traps FloatOperation."""
+
+    __slots__ = ()
+    __lt__ = _with_doubles(Decimal.__lt__)
+    __le__ = _with_doubles(Decimal.__le__)
+    __gt__ = _with_doubles(Decimal.__gt__)
+    __ge__ = _with_doubles(Decimal.__ge__)
 
 
 def _of_container(value: Any) -> SortKey:

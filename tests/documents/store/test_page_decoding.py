@@ -6,8 +6,9 @@ import bson
 import pytest
 
 from tests.documents.store.raw_bson import FIELDS, SYMBOL, document, element
-from tests.documents.store.shop import USERS, Shop
+from tests.documents.store.shop import USERS, Shop, shop_with
 from zkv.documents.errors import DocumentError
+from zkv.documents.store.layout import field_cutting
 from zkv.documents.store.layout.stored_documents import Stored
 
 UNUSED = {"unused": [{"a": place, "b": "x"} for place in range(40)]}
@@ -28,6 +29,11 @@ def pushed(value: Any) -> dict[str, Any]:
     return {"$group": {"_id": None, "all": {"$push": value}}}
 
 
+PROJECTIONS: list[dict[str, Any]] = [
+    *({"_id": 1}, {"_id": 0}, {"a": 0}, {"a": 0, "_id": 1}, {"a": {"b": 0}}, {"a": bson.Decimal128("0")}),
+    *({"a": 1, "b": True}, {"a.b": 1, "_id": 0}, {"a": {"b": 1}}, {"c": "$a"}, {"a": {"c": {"$type": "$b"}}}),
+    *({"_id": "$b"}, {"c": "$$ROOT"}, {"c": {"$literal": 0}}),
+]
 PIPELINES: list[list[dict[str, Any]]] = [
     *([pushed(value)] for value in ("$a", "$b", "$a.b", "$a.$db", {"$type": "$a"}, {"$cond": ["$b", "$a", ["$b"]]})),
     *([pushed(value)] for value in ("$$ROOT", "$$CURRENT.a", {"$getField": "a"})),
@@ -42,6 +48,10 @@ PIPELINES: list[list[dict[str, Any]]] = [
     [{"$match": {"a": {"$type": "symbol"}}}, pushed("$a")],
     [{"$match": {"$jsonSchema": {"required": ["a"]}}}],
     [{"$sort": {"a": -1, "b": 1}}],
+    *([{"$project": spec}] for spec in PROJECTIONS),
+    [{"$set": {"a.c": "$b"}}, {"$match": {"a.c": {"$ne": 1}}}, {"$sort": {"b": 1}}, {"$project": {"a": 1}}],
+    [{"$set": {"c": 1}}, {"$match": {"a.0": {"$type": "object"}}}, {"$skip": 1}, {"$limit": 1}, pushed("$c")],
+    [{"$set": {"c": "$$ROOT"}}, pushed("$c")],
 ]
 
 
@@ -67,6 +77,30 @@ def test_results_are_those_of_whole_documents(name: str, unused: dict[str, Any])
         assert outcome(shop, stages) == outcome(shop, [WHOLE, *stages]), stages
 
 
+@pytest.mark.parametrize("name", VALUES)
+@pytest.mark.slow
+def test_projections_and_distinct_values_are_those_of_whole_documents(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop, operators = filled(VALUES[name], UNUSED), [{"a": {"$slice": 1}}, {"a": {"$elemMatch": {"b": 1}}}, {"a.$": 1}]
+
+    def results() -> list[Any]:
+        finds = [shop.client.find(USERS, filter={"_id": {"$gt": 0}}, projection=spec) for spec in PROJECTIONS]
+        finds += [shop.client.find(USERS, filter={"a.b": 1}, projection=spec) for spec in operators]
+        values = [repr(shop.run(shop.client.distinct(USERS, path))) for path in ("a", "a.b", "a.0")]
+        return [*values, *(shop.run(shop.run(find).next_batch(100)) for find in finds)]
+
+    partial = results()
+    monkeypatch.setattr(field_cutting, "cut", lambda contents, names: None)
+    assert partial == results()
+
+
+def test_a_text_score_passes_a_projection() -> None:
+    shop = shop_with([{"_id": place, "a": "word " * place, **UNUSED} for place in (1, 2)], {"a": "text"})
+    stages = [{"$match": {"$text": {"$search": "word"}}}, {"$project": {"_id": 1}}, pushed({"$meta": "textScore"})]
+    assert sorted(bson.decode(outcome(shop, stages)[0])["all"]) == [1.0, 1.5]
+
+
 def test_a_filter_with_an_expression_sees_its_fields() -> None:
     shop = filled(VALUES["number"], UNUSED)
     for expression in ({"$gt": ["$a", 1]}, {"$getField": "a"}, "$$ROOT.b"):
@@ -74,7 +108,13 @@ def test_a_filter_with_an_expression_sees_its_fields() -> None:
 
 
 @pytest.mark.parametrize(
-    "stages", [[pushed("$a")], [{"$match": {"a": {"$ne": 0}}}, {"$count": "n"}], [{"$sort": {"a": 1}}, pushed("$_id")]]
+    "stages",
+    [
+        [pushed("$a")],
+        [{"$match": {"a": {"$ne": 0}}}, {"$count": "n"}],
+        [{"$sort": {"a": 1}}, pushed("$_id")],
+        [{"$set": {"c": "$b"}}, {"$project": {"c": 1}}, {"$limit": 1}],
+    ],
 )
 def test_large_unused_fields_are_not_decoded(stages: list[dict[str, Any]], monkeypatch: pytest.MonkeyPatch) -> None:
     shop, decoded = filled(VALUES["number"], UNUSED), []
@@ -84,6 +124,16 @@ def test_large_unused_fields_are_not_decoded(stages: list[dict[str, Any]], monke
     assert len(outcome(shop, stages)) == 1
     assert decoded
     assert not any(b"unused" in content for content in decoded)
+
+
+def test_an_indexed_filter_and_its_caller_decode_a_document_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    price, made, own = bson.Decimal128("1.50"), [], bson.Decimal128.from_bid
+    shop = shop_with([{"_id": n, "a": price, "b": price, "unused": [price] * 9} for n in range(64)], {"a": 1})
+    monkeypatch.setattr(bson.Decimal128, "from_bid", lambda content: made.append(content) or own(content))
+    stages = [{"$match": {"a": {"$gt": 1}}}, {"$group": {"_id": None, "n": {"$sum": "$b"}}}]
+    assert outcome(shop, stages) == [bson.encode({"_id": None, "n": bson.Decimal128("96.00")})]
+    assert len(shop.run(shop.run(shop.client.find(USERS, filter={"a": 1.5}, projection={"b": 1})).next_batch(99))) == 64
+    assert len(made) == 2 * 2 * 64
 
 
 @pytest.mark.parametrize("is_sharded", [False, True])

@@ -35,6 +35,8 @@ def time_of(value: Any) -> int:
 
 def _part(name: str, get: Callable[[datetime.datetime], int]) -> Form:
     def evaluate(value: Any, zone: Any) -> Any:
+        if zone is MISSING and type(value) is datetime.datetime and value.tzinfo is None:  # as `bson` decodes a date
+            return get(value)
         if is_null(value) or zone is None:
             return None
         return get(local_time(time_of(value), time_zone(zone_of(zone) or "UTC")))

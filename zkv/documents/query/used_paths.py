@@ -1,4 +1,4 @@
-"""The paths of a document on which a filter, a sort order or an expression depends, so that the rest needs no decoding.
+"""The paths on which a filter, order, projection or expression depends, so that the rest needs no decoding.
 
 All specifications here are valid. An operator that this module does not know counts as a use of the whole document.
 """
@@ -67,6 +67,35 @@ def expression_paths(spec: Any) -> Paths:
     if spec.startswith("$$"):
         return None if spec.partition(".")[0] in _DOCUMENT else frozenset()
     return frozenset((spec[1:],))
+
+
+def field_paths(spec: Mapping[str, Any]) -> Paths:
+    """Return the paths that the fields of a `$project` or `$addFields` name, and those that their expressions read."""
+    return united((frozenset(spec), expression_paths(spec)))
+
+
+def projection_paths(spec: Mapping[str, Any]) -> Paths:
+    """Return the paths that a `$project` keeps or reads, or None if it may keep fields that it does not name."""
+    values = [value for path, value in spec.items() if path != "_id"] or spec.values()
+    return field_paths({"_id": 1, **spec}) if any(map(_includes, values)) else None
+
+
+def find_paths(spec: Mapping[str, Any]) -> Paths:
+    """Return the `projection_paths` for the projection of a `find`, which can have array operators."""
+    return None if any(map(_has_array_operator, each(spec.items()))) else projection_paths(spec)
+
+
+def _has_array_operator(field: tuple[str, Any]) -> bool:
+    name, value = field
+    is_inside = isinstance(value, Mapping) and any(map(_has_array_operator, each(value.items())))
+    return is_inside or name.endswith(("$", "$slice", "$elemMatch"))
+
+
+def _includes(value: Any) -> bool:
+    """Whether this value of a projection surely keeps or computes a field."""
+    if isinstance(value, Mapping):
+        return any(name.startswith("$") or _includes(inner) for name, inner in each(value.items()))
+    return isinstance(value, str | list) or (isinstance(value, int | float) and value != 0)
 
 
 def _condition_paths(name: str, value: Any) -> Paths:

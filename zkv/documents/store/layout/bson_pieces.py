@@ -24,8 +24,8 @@ _CODE_TYPE: Final = 13
 _SCOPED_CODE_TYPE: Final = 15
 _WITH_FIELDS: Final = (OBJECT_TYPE, ARRAY_TYPE, _SCOPED_CODE_TYPE)
 # The size of a value by its BSON type: either fixed, or the length in its first four bytes plus a constant.
-_FIXED: Final = {1: 8, 6: 0, 7: 12, 8: 1, 9: 8, 10: 0, 16: 4, 17: 8, 18: 8, 19: 16, 127: 0, 255: 0}
-_BESIDE_LENGTH: Final = {2: 4, OBJECT_TYPE: 0, ARRAY_TYPE: 0, 5: 5, 12: 16, 13: 4, 14: 4, 15: 0}
+FIXED_BYTES: Final = {1: 8, 6: 0, 7: 12, 8: 1, 9: 8, 10: 0, 16: 4, 17: 8, 18: 8, 19: 16, 127: 0, 255: 0}
+BESIDE_LENGTH: Final = {2: 4, OBJECT_TYPE: 0, ARRAY_TYPE: 0, 5: 5, 12: 16, 13: 4, 14: 4, 15: 0}
 _LENGTH: Final = Struct("<I")
 _EMPTY_BYTES: Final = 5
 
@@ -64,12 +64,12 @@ def enclosed(elements: bytes) -> bytes:
 
 def value_end(content: bytes, kind: int, start: int) -> int:
     """Return the offset after the value that begins at `start` and has the BSON type `kind`."""
-    if kind in _FIXED:
-        return start + _FIXED[kind]
+    if kind in FIXED_BYTES:
+        return start + FIXED_BYTES[kind]
     if kind == _REGEX_TYPE:
         return content.index(0, content.index(0, start) + 1) + 1
     length: int = _LENGTH.unpack_from(content, start)[0]
-    return start + _BESIDE_LENGTH[kind] + length
+    return start + BESIDE_LENGTH[kind] + length
 
 
 def _pieces(content: bytes, start: int, end: int) -> Iterator[_Piece]:

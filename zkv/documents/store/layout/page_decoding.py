@@ -1,7 +1,7 @@
 """Decodes the documents of a page for a caller that uses only some paths of them.
 
-Small documents are decoded together, in one call of `bson`. That is quicker than to skip fields in Python, unless the
-unused fields are large objects or arrays. Then these are cut out first.
+The unused fields are cut out first, if that saves work: see `field_cutting`. Small documents are then decoded together,
+in one call of `bson`.
 """
 
 import re
@@ -12,16 +12,14 @@ from typing import Final
 from zkv.documents.meter import tick, ticking
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths
-from zkv.documents.store.layout.bson_codec import ARRAY_TYPE, OBJECT_TYPE, Document, decode, decode_joined, enclosed
-from zkv.documents.store.layout.bson_pieces import value_end
+from zkv.documents.store.layout import field_cutting
+from zkv.documents.store.layout.bson_codec import Document, decode, decode_joined
 from zkv.documents.store.layout.exact_bson import TOGETHER_BYTES, exact_documents, exact_form
-from zkv.documents.store.layout.pages import Page, as_page
+from zkv.documents.store.layout.pages import Page, Reduced, as_page
 from zkv.documents.store.layout.stored_documents import Stored
 
 _PART_DOCUMENTS: Final = 64  # between two ticks
-_FIELD_BYTES: Final = 48  # `bson` decodes so much of an object or array while Python skips one field
-_CUT_BYTES_MIN: Final = 8 * _FIELD_BYTES  # a smaller document is not looked at
-_CUT_FIELDS_MAX: Final = 100  # a document with more is decoded whole
+_NAME_MAX: Final = 48  # a longer pattern is slow to compile
 _PATHS_MAX: Final = 6  # with more, encoding the documents again is quicker than a search for each name
 # The types whose values can change by decoding, or contain such values. See `exact_bson`.
 _CHANGING_TYPES: Final = rb"[\x03-\x06\x0b-\x0f]"
@@ -29,9 +27,8 @@ _CHANGING_TYPES: Final = rb"[\x03-\x06\x0b-\x0f]"
 
 def decoded_page(page: Sequence[Stored], paths: Paths) -> Iterator[Document]:
     """Yield the decoded form of each document. Fields that none of the `paths` needs can be left out."""
-    return chain.from_iterable(
-        part.documents or _decoded(part, _cut(part.contents, paths)) for part in _parts(as_page(page))
-    )
+    parts = (_reduced(part, paths) for part in _parts(as_page(page)))
+    return chain.from_iterable(documents or _decoded(contents) for contents, documents in parts)
 
 
 def exact_page(page: Sequence[Stored], paths: Paths = None) -> Iterator[Document]:
@@ -39,29 +36,39 @@ def exact_page(page: Sequence[Stored], paths: Paths = None) -> Iterator[Document
 
     The paths are read as in expressions, where a number is a field name and never a position in an array.
     """
-    return chain.from_iterable(_exact(part, paths) for part in _parts(as_page(page)))
+    return chain.from_iterable(_exact_at(*_reduced(part, paths), paths) for part in _parts(as_page(page)))
+
+
+def exact_fields(page: Sequence[Stored], paths: Paths) -> Iterator[Document]:
+    """Yield each document as `exact_page` does, but exact in the order and all contents of the fields that it has."""
+    return chain.from_iterable(_exact(*_reduced(part, paths)) for part in _parts(as_page(page)))
 
 
 def matching(found: Sequence[Stored], filter: Filter, paths: Paths) -> Page:
-    """Return the documents that match the filter, which reads only these `paths`.
+    """Return the documents that match the filter, which reads none but these `paths`.
 
-    If the matches were decoded whole, the page keeps their decoded forms, so that the caller need not decode them
-    again.
+    The page keeps what was decoded of the matches, whole or at these paths, so the caller need not decode it again.
     """
     page = as_page(found)
     passes: list[bool] = []
     kept: list[Document] = []
+    kept_contents: list[bytes] = []
+    is_whole = True
     for part in _parts(page):
         cut = None if part.documents or filter.tests_types else _cut(part.contents, paths)
-        documents = part.documents or list(_decoded(part, cut))
+        documents = part.documents or list(_decoded(cut or part.contents))
         test = filter.matches if filter.for_page is None else filter.for_page(documents)
         if test is None and cut:
-            cut, documents = None, list(_decoded(part, None))
+            cut, documents = None, list(_decoded(part.contents))
         tested = map(exact_form, documents, part.contents) if filter.tests_types else documents
         matched = list(map(test or filter.matches, tested))
         passes += matched
-        kept += () if cut else compress(documents, matched)
-    return page.only(passes, kept if len(kept) == sum(passes) else ())
+        kept += compress(documents, matched)
+        kept_contents += compress(cut or part.contents, matched)
+        is_whole = is_whole and not cut
+    if is_whole or paths is None:
+        return page.only(passes, kept)
+    return page.only(passes, reduced=Reduced(paths, kept_contents, kept))
 
 
 def _parts(page: Page) -> Iterator[Page]:
@@ -70,19 +77,30 @@ def _parts(page: Page) -> Iterator[Page]:
         yield page[start : start + _PART_DOCUMENTS]
 
 
-def _decoded(part: Page, cut: Sequence[bytes] | None) -> Iterable[Document]:
-    contents = cut or part.contents
+def _reduced(part: Page, paths: Paths) -> tuple[Sequence[bytes], Sequence[Document]]:
+    """Return BSON that has what the paths need of each document, and its decoded forms if these are known."""
+    if part.documents:
+        return part.contents, part.documents
+    if part.reduced is not None and paths is not None and paths <= part.reduced.paths:
+        return part.reduced.contents, part.reduced.documents
+    return _cut(part.contents, paths) or part.contents, ()
+
+
+def _decoded(contents: Sequence[bytes]) -> Iterable[Document]:
     is_small = sum(map(len, contents)) <= TOGETHER_BYTES
     return decode_joined(b"".join(contents)) if is_small else map(ticking(decode), contents)
 
 
-def _exact(part: Page, paths: Paths) -> Iterable[Document]:
-    contents = part.contents if part.documents else _cut(part.contents, paths) or part.contents
+def _exact_at(contents: Sequence[bytes], documents: Sequence[Document], paths: Paths) -> Iterable[Document]:
     if paths is not None and len(paths) <= _PATHS_MAX and sum(map(len, contents)) <= TOGETHER_BYTES:
         joined = b"".join(contents)
         if not any(_can_change(joined, path) for path in paths):
-            return part.documents or decode_joined(joined)
-    return map(exact_form, part.documents, contents) if part.documents else exact_documents(contents)
+            return documents or decode_joined(joined)
+    return _exact(contents, documents)
+
+
+def _exact(contents: Sequence[bytes], documents: Sequence[Document]) -> Iterable[Document]:
+    return map(exact_form, documents, contents) if documents else exact_documents(contents)
 
 
 def _can_change(contents: bytes, path: str) -> bool:
@@ -91,42 +109,17 @@ def _can_change(contents: bytes, path: str) -> bool:
     It only searches the bytes, so it can return True without such a value.
     """
     _, dot, last = path.rpartition(".")
-    if len(last) > _FIELD_BYTES or (dot and b"$ref\0" in contents):  # a long pattern is slow to compile
+    if len(last) > _NAME_MAX or (dot and b"$ref\0" in contents):
         return True
     name = re.escape(_encoded(last) + b"\0")
     return re.search(b"%b(?<=%b%b)" % (name, _CHANGING_TYPES, name), contents) is not None
 
 
 def _cut(contents: Sequence[bytes], paths: Paths) -> list[bytes] | None:
-    """Return the documents without the top-level fields that no path needs.
-
-    Returns None if all paths are needed, or if cutting saves no work for the first document, which stands for all.
-    """
-    if paths is None or len(contents[0]) < _CUT_BYTES_MIN or len(paths) > _CUT_FIELDS_MAX:
+    """Return the documents with the top-level fields that the paths need, or None if all of them stay whole."""
+    if paths is None or len(paths) > field_cutting.FIELDS_MAX:
         return None
-    names = {_encoded(path.partition(".")[0]) for path in paths}
-    first, gain = _only(contents[0], names)
-    return [first, *[_only(content, names)[0] for content in contents[1:]]] if gain > 0 else None
-
-
-def _only(content: bytes, names: set[bytes]) -> tuple[bytes, int]:
-    """Reduce valid BSON to the fields with these names, and estimate the gain.
-
-    The gain is the bytes that need no decoding, less the cost of finding them. A document with many fields stays whole.
-    """
-    kept: list[bytes] = []
-    position, gain = 4, 0
-    for count in range(_CUT_FIELDS_MAX):
-        if not (kind := content[position]):
-            return enclosed(b"".join(kept)), gain - count * _FIELD_BYTES
-        start = content.index(0, position + 1) + 1
-        end = value_end(content, kind, start)
-        if content[position + 1 : start - 1] in names:
-            kept.append(content[position:end])
-        elif kind in (OBJECT_TYPE, ARRAY_TYPE):
-            gain += end - start
-        position = end
-    return content, 0
+    return field_cutting.cut(contents, {_encoded(path.partition(".")[0]) for path in paths})
 
 
 def _encoded(name: str) -> bytes:

@@ -73,7 +73,7 @@ def aggregate(
         found = yield from count(state, namespace, query._replace(sort={}))
         run = PipelineRun(None, lambda _: pipeline.run_count(found, foreign, environment, state.disk))
     else:
-        run = PipelineRun(Matches(state, namespace, query), start, pipeline_paths(pipeline.stages.parsed))
+        run = PipelineRun(Matches(state, namespace, query), start, pipeline.stages.parsed)
     if pipeline.output is None:
         return PipelineCursor(run)
     results = yield from all_results(run, state.required_disk)

@@ -3,11 +3,13 @@
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import accumulate, islice
+from itertools import accumulate
 from typing import Any, Final, Protocol
 
 from zkv.documents.meter import tick
+from zkv.documents.query.used_paths import find_paths
 from zkv.documents.store.layout.bson_codec import Document, encode, encode_result
+from zkv.documents.store.layout.page_decoding import exact_fields
 from zkv.documents.store.layout.pages import Page, as_page
 from zkv.documents.store.layout.parallel import at_once
 from zkv.documents.store.layout.requests import Steps
@@ -41,9 +43,14 @@ class Batch(list[bytes]):
 
 
 class FindCursor:
-    """The `Cursor` of `find`. Without a projection, it returns documents as they are stored."""
+    """The `Cursor` of `find`. Without a projection, it returns documents as they are stored.
 
-    def __init__(self, matches: Matches, projection: Projection | None) -> None:
+    `spec` is what the projection was compiled from. With it, only the fields that the projection uses are decoded.
+    """
+
+    def __init__(self, matches: Matches, projection: Projection | None, spec: Mapping[str, Any] | None = None) -> None:
+        if spec:
+            matches.used_paths = find_paths(spec)
         self._matches = matches
         self._projection = projection
         self._read = _NO_PAGE  # the matches that no batch has had yet
@@ -89,10 +96,9 @@ class FindCursor:
             stored = page.contents[:count]
             return stored[: bisect_right(list(accumulate(map(len, stored))), room) + 1]
         contents: list[bytes] = []
-        for one in islice(page, count):
+        for document in exact_fields(page[:count], self._matches.used_paths):
             tick()
-            contents.append(encode(self._projection(one.exact)))
-            one.forget_document()
+            contents.append(encode(self._projection(document)))
             room -= len(contents[-1])
             if room < 0:
                 break

@@ -16,6 +16,7 @@ from zkv.documents.values.order import SortKey
 
 def distinct(matches: Matches, path: str) -> Steps[list[Any]]:
     """Return the sorted values at the path in all matching documents, each value once."""
+    matches.used_paths = frozenset((path,))
     return matches.at_one_moment(partial(_values, matches, path))
 
 

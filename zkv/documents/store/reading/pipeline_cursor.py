@@ -5,15 +5,15 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any, NamedTuple
 
-from zkv.documents.aggregation.stage import Item, Wait, waiting
+from zkv.documents.aggregation.stage import Item, ParsedStages, Wait, waiting
+from zkv.documents.aggregation.used_paths import pipeline_fields, pipeline_paths
 from zkv.documents.meter import Hold, tick
-from zkv.documents.query.used_paths import Paths
 from zkv.documents.scalars.sizes import Size
 from zkv.documents.spilling.sorter import Sorter
 from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.layout.bson_codec import Document, encode_result
 from zkv.documents.store.layout.exact_bson import exact_document
-from zkv.documents.store.layout.page_decoding import exact_page
+from zkv.documents.store.layout.page_decoding import exact_fields, exact_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.intercepted_requests import with_requests
@@ -26,17 +26,20 @@ Keep = Callable[[bytes], bool]  # takes a result, and returns whether there are 
 class PipelineRun:
     """One run of a pipeline, which computes results only as far as `advance` asks for them.
 
-    `start` turns the documents of `matches` into results, and reads only their `paths`. `matches` is None if the
-    pipeline reads no collection.
+    `start` turns the documents of `matches` into results. `matches` is None if the pipeline reads no collection. Of
+    its documents, only the fields that the `stages` use are decoded.
 
     The documents that the first call of `advance` reads from `matches` show one moment. Reads of other collections, as
     by `$lookup`, are not part of that moment.
     """
 
     def __init__(
-        self, matches: Matches | None, start: Callable[[Iterable[Item]], Iterator[Item]], paths: Paths = None
+        self,
+        matches: Matches | None,
+        start: Callable[[Iterable[Item]], Iterator[Item]],
+        stages: ParsedStages | None = None,
     ) -> None:
-        self._paths = paths
+        self._stages = stages or []
         self.is_finished = False
         self._matches = matches
         self._start = start
@@ -64,7 +67,7 @@ class PipelineRun:
 
     def _attempt(self, matches: Matches, keep: Keep, forget: Callable[[], None]) -> Steps[None]:
         forget()
-        return self._compute(self._start(_documents(matches, self._paths)), keep, is_in_moment=True)
+        return self._compute(self._start(_documents(matches, self._stages)), keep, is_in_moment=True)
 
     def _compute(self, results: Iterator[Item], keep: Keep, *, is_in_moment: bool) -> Steps[None]:
         self._results, self.is_finished = results, False
@@ -86,9 +89,13 @@ class _Aside(NamedTuple):
     own: Any
 
 
-def _documents(matches: Matches, paths: Paths) -> Iterator[Item]:
+def _documents(matches: Matches, stages: ParsedStages) -> Iterator[Item]:
+    paths, decoded = pipeline_paths(stages), exact_page
+    if paths is None:
+        paths, decoded = pipeline_fields(stages), exact_fields
+    matches.used_paths = paths
     while not matches.is_finished:
-        yield from exact_page((yield from waiting(matches.next_page(), is_of_source=True)), paths)
+        yield from decoded((yield from waiting(matches.next_page(), is_of_source=True)), paths)
 
 
 class PipelineCursor:

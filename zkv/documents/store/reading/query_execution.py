@@ -16,14 +16,14 @@ from zkv.documents.meter import each, tick
 from zkv.documents.query import EVERYTHING, Filter, is_plain
 from zkv.documents.query.normal_form import REWRITTEN, normal_form
 from zkv.documents.query.projection import Project, plain_projection
-from zkv.documents.query.used_paths import filter_paths, sort_paths
+from zkv.documents.query.used_paths import Paths, filter_paths, sort_paths, united
 from zkv.documents.slow_queries import READ_MIN, READ_PER_RESULT_MIN, SlowQuery
 from zkv.documents.store.catalogue.index_library_versions import require_readable
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.page_decoding import decoded_page, exact_page, matching
+from zkv.documents.store.layout.page_decoding import decoded_page, exact_fields, matching
 from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
@@ -76,6 +76,7 @@ class Matches:
     """
 
     plans: Sequence[Plan] = ()
+    used_paths: Paths = None  # what the caller will decode of each match, if it says so
     placed: Collection | None = None  # the collection, if it has a placement
     buckets: Sequence[int] = ()  # those of `placed` that can have matches
     _normal_form: Mapping[str, Any] | None = None  # of the filter, if it can differ
@@ -179,7 +180,7 @@ class Matches:
 
     def shown(self, page: Sequence[Stored], path: str) -> list[Document]:
         """Return the documents of a page, for a caller that wants their values at this path."""
-        return list(exact_page(page))
+        return list(exact_fields(page, frozenset((path,))))
 
     def plan_ahead(self, collection: Collection) -> Sequence[Plan]:
         """Return `plans_for`, and keep them for a read that finds the same state of the collection."""
@@ -563,7 +564,10 @@ class Matches:
             tick()
             only = found[0]
             return [only] if filter.matches(only.seen_by(filter)) else []
-        return matching(found, filter, filter_paths(self._query.filter) if found else None)
+        paths = filter_paths(self._query.filter) if found else None
+        if self.used_paths is not None and self.plan is not None and self.plan.is_exact:  # nearly all will match
+            paths = united((paths, self.used_paths))
+        return matching(found, filter, paths)
 
     def _matching_ids(self, found: Sequence[Stored]) -> Sequence[Stored]:
         """Count and filter the documents of a page that were read. A `BareId` matches by its index entry."""

@@ -1,0 +1,184 @@
+"""Reduces stored documents to some of their top-level fields, so that `bson` need not decode the others.
+
+Most documents of a page have the same names and types in the same order, and differ only in their values and lengths.
+These are cut together: one `Struct` reads all fields up to the next length, for each of them, without a Python call.
+
+A document stays whole if cutting saves no work, or if its fields do not end where it ends. So decoding refuses damage
+in the list of fields and in a kept value. Nothing reads the inside of a value that is left out.
+"""
+
+from collections.abc import Collection, Sequence
+from itertools import accumulate, repeat
+from operator import eq
+from struct import Struct, error
+from typing import Any, Final, NamedTuple
+
+from zkv.documents.store.layout.bson_pieces import (
+    ARRAY_TYPE,
+    BESIDE_LENGTH,
+    FIXED_BYTES,
+    OBJECT_TYPE,
+    enclosed,
+    value_end,
+)
+
+FIELDS_MAX: Final = 100  # a document with more stays whole
+_BYTES_MIN: Final = 128  # a smaller document is not looked at
+_ALONE_BYTES_MIN: Final = 384
+_TOGETHER_MIN: Final = 16  # documents
+_TOGETHER_BYTES_MAX: Final = 256 * 1024
+_LAYOUTS_MAX: Final = 4  # that are tried on one list of documents
+_LENGTH_BYTES: Final = 4
+# Costs, in the time that `bson` needs for an int32. It creates the values of these types by calling Python code.
+_DECODING: Final = {5: 8, 7: 3, 18: 2, 19: 10}  # binary data, ObjectId, int64, Decimal128
+_NESTED_BYTES: Final = 8  # of an object or array cost 1
+_SKIP_ALONE: Final = 6  # for one field
+_SKIP_TOGETHER: Final = 2
+
+_Field = tuple[int, int, int, int]  # its type, and the offsets of its start, its value and its end
+
+
+class _Run(NamedTuple):
+    """Neighbouring fields, up to the length of the first value whose size varies, or up to the end of the document.
+
+    `struct` reads the `heads`, each of which is a type and a name, the kept values, and then that length. `heads` and
+    `kept` refer to these items by position. From the end of the struct to the next run, there are `beyond` bytes
+    more than the length says.
+    """
+
+    struct: Struct
+    heads: dict[int, bytes]
+    kept: list[int]
+    beyond: int | None = None  # None: the last run
+    keeps_last: bool = False
+
+
+def cut(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes] | None:
+    """Return each document with only the fields of these names, or whole.
+
+    Returns None if cutting saves no work for the first document, which stands for all.
+    """
+    is_many = len(contents) >= _TOGETHER_MIN and sum(map(len, contents)) <= _TOGETHER_BYTES_MAX
+    first = contents[0]
+    if len(first) < (_BYTES_MIN if is_many else _ALONE_BYTES_MIN) or not (fields := _fields(first)):
+        return None
+    gain = _gain(first, fields, names) / len(fields)
+    if gain <= (_SKIP_TOGETHER if is_many else _SKIP_ALONE):
+        return None
+    found = _by_layouts(contents, names) if is_many else [b""] * len(contents)
+    if gain > _SKIP_ALONE:
+        return [one or _alone(content, names) for one, content in zip(found, contents, strict=True)]
+    return [one or content for one, content in zip(found, contents, strict=True)]
+
+
+def _fields(content: bytes) -> list[_Field]:
+    """List the top-level fields. The list is empty if they are too many or damaged."""
+    fields: list[_Field] = []
+    position = _LENGTH_BYTES
+    try:
+        while (kind := content[position]) and len(fields) < FIELDS_MAX:
+            start = content.index(0, position) + 1
+            end = value_end(content, kind, start)
+            content[position + 1 : start].decode()  # `bson` refuses a name that is no UTF-8
+            fields.append((kind, position, start, end))
+            position = end
+    except (error, LookupError, ValueError):
+        return []
+    is_whole = not kind and position + 1 == len(content) == int.from_bytes(content[:_LENGTH_BYTES], "little")
+    return fields if is_whole else []
+
+
+def _gain(content: bytes, fields: list[_Field], names: Collection[bytes]) -> int:
+    """Estimate what it costs to decode the fields that are left out."""
+    return sum(
+        (end - start) // _NESTED_BYTES if kind in (OBJECT_TYPE, ARRAY_TYPE) else _DECODING.get(kind, 1)
+        for kind, position, start, end in fields
+        if content[position + 1 : start - 1] not in names
+    )
+
+
+def _alone(content: bytes, names: Collection[bytes]) -> bytes:
+    fields = _fields(content)
+    kept = [content[position:end] for _, position, start, end in fields if content[position + 1 : start - 1] in names]
+    return enclosed(b"".join(kept)) if fields else content
+
+
+def _by_layouts(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes]:
+    """Cut the documents that have one of the frequent layouts. The result is empty for each other one."""
+    found = _together(contents, names)
+    for _ in range(_LAYOUTS_MAX - 1):
+        places = [] if all(found) else [place for place, one in enumerate(found) if not one]
+        if len(places) < _TOGETHER_MIN:
+            break
+        further = _together([contents[place] for place in places], names)
+        for place, one in zip(places, further, strict=True):
+            found[place] = one
+        if sum(map(bool, further)) < _TOGETHER_MIN // 2:
+            break
+    return found
+
+
+def _together(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes]:
+    """Cut the documents that have the layout of the first one. The result is empty for each other one."""
+    count, runs = len(contents), _runs(contents[0], names)
+    if not runs:
+        return [b""] * count
+    joined = b"".join(contents) + bytes(len(contents[0]))  # a run can be longer than the last document
+    sizes = list(map(len, contents))
+    positions = [0, *accumulate(sizes)]
+    ends, limit = positions[1:], positions.pop()
+    checks: list[tuple[Sequence[Any], Sequence[Any]]] = []  # for each document: what was found, and what must be
+    pieces: list[Sequence[bytes]] = []
+    for run in runs:
+        columns = list(zip(*map(run.struct.unpack_from, repeat(joined), positions), strict=True))
+        if run is runs[0]:
+            checks.append((columns[0], tuple(sizes)))
+        checks += [(columns[place], (head,) * count) for place, head in run.heads.items()]
+        pieces += [columns[place] for place in run.kept]
+        size = run.struct.size
+        if run.beyond is None:
+            checks.append(([position + size for position in positions], ends))
+            break
+        step = size + run.beyond
+        after = [position + step + length for position, length in zip(positions, columns[-1], strict=True)]
+        if run.keeps_last:
+            pieces.append(_values(joined, positions, size - _LENGTH_BYTES, after, ends))
+        positions = after if max(after) <= limit else list(map(min, after, ends))
+    found = list(map(enclosed, map(b"".join, zip(*pieces, strict=True)))) if pieces else [enclosed(b"")] * count
+    failed = [map(eq, seen, wanted) for seen, wanted in checks if seen != wanted]
+    if not failed:
+        return found
+    return [one if fits else b"" for one, fits in zip(found, map(all, zip(*failed, strict=True)), strict=True)]
+
+
+def _values(joined: bytes, positions: list[int], offset: int, after: list[int], ends: list[int]) -> list[bytes]:
+    """Return the value of varying size of each document. In another layout, its length can be any number."""
+    spans = zip(positions, after, ends, strict=True)
+    return [joined[position + offset : stop] if stop < end else b"" for position, stop, end in spans]
+
+
+def _runs(content: bytes, names: Collection[bytes]) -> list[_Run]:
+    """Describe the layout of a document. The list is empty if it has none, as a regular expression has no length."""
+    runs: list[_Run] = []
+    heads: dict[int, bytes] = {}
+    kept: list[int] = []
+    items = ["I"]  # the size of the document
+    fields = _fields(content)
+    for kind, position, start, end in fields:
+        is_kept = content[position + 1 : start - 1] in names
+        heads[len(items)] = content[position:start]
+        kept += [len(items)] * is_kept
+        items.append(f"{start - position}s")
+        if kind in BESIDE_LENGTH:
+            struct = Struct(f"<{''.join(items)}I")
+            runs.append(_Run(struct, heads, kept, BESIDE_LENGTH[kind] - _LENGTH_BYTES, is_kept))
+            items, heads, kept = [], {}, []
+        elif kind not in FIXED_BYTES:
+            return []
+        elif is_kept:
+            kept.append(len(items))
+            items.append(f"{end - start}s")
+        else:
+            items[-1] += f"{end - start}x"
+    last = _Run(Struct(f"<{''.join(items)}1s"), heads | {len(items): b"\0"}, kept)
+    return [*runs, last] if fields else []

@@ -8,6 +8,7 @@ from contextvars import ContextVar
 from decimal import Decimal
 from functools import partial
 from threading import Semaphore, local
+from types import SimpleNamespace
 from typing import Annotated, Any
 
 import pytest
@@ -135,7 +136,7 @@ def callers(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
     callers = Callers(request.param)
     monkeypatch.setattr("zkv.documents.limits.SLICE_S", 1_000)
     monkeypatch.setattr("zkv.documents.store.writing.shared_commits._PAUSES_MAX", 10_000)
-    monkeypatch.setattr("zkv.documents.store.writing.job_queues._PAUSE_S", 0)
+    monkeypatch.setattr("zkv.client.runners.time", SimpleNamespace(sleep=callers.pass_turn))
     monkeypatch.setattr(documents._ThreadMeter, "block", callers.pass_turn)
     return callers
 

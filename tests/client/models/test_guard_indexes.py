@@ -106,6 +106,17 @@ def test_second_sort_field_places_an_old_document() -> None:
     assert tickets.find_one(sort=sort).id == OLD
 
 
+@pytest.mark.parametrize("index", [zkv.Index("price"), zkv.Index("price", collation={"locale": "en"})])
+def test_second_sort_field_orders_a_double_among_equal_decimals(index: zkv.Index) -> None:
+    shop, sort, collation = Shop(), [("price", 1), ("id", 1)], index.options.get("collation")
+    keys = sort if collation else "price"
+    tickets = database(shop).collection("things", Ticket, indexes=[zkv.Index(keys, **index.options)])
+    tickets.insert_many(Ticket(id=id, rank=1, price=Decimal("19.99")) for id in (OLD - 1, OLD + 1))
+    assert examined(tickets.find(sort=sort, limit=1, collation=collation)) == 1
+    add_old(shop, price=19.99)
+    assert [one.id for one in tickets.find(sort=sort, collation=collation)] == [OLD - 1, OLD, OLD + 1]
+
+
 def test_text_search_is_refused_only_if_it_could_miss_a_document() -> None:
     shop = Shop()
     tickets = tickets_of(shop, TEXT)

@@ -187,7 +187,7 @@ class Risks:
             is_missing = one.cause in _OF_MISSING
             # An index has the same entry for None and a missing field, and a sparse one has none for the latter.
             is_hidden = is_missing and (one.has_nulls or (index is not None and index.is_sparse))
-            if is_hidden or not prefixes or one.cause in _WITHOUT_OWN_RANGE:
+            if is_hidden or not prefixes or one.cause in _WITHOUT_OWN_RANGE or self._splits_ties(one):
                 self._add_guard_index(one)
                 continue
             for low, high in self._key_ranges(one, descending):
@@ -200,7 +200,7 @@ class Risks:
 
     def _add_guard_index(self, deviation: Deviation) -> None:
         is_harmless = deviation.cause is Cause.ROUNDING and not any(_rounded(deviation, self._spec))
-        if is_harmless or not (selector := self._form.selector(deviation)):
+        if (is_harmless and not self._splits_ties(deviation)) or not (selector := self._form.selector(deviation)):
             return
         wanted = guard_index(selector, is_global=deviation.path in self._collection.placement)
         self.guard_indexes.append(wanted)
@@ -209,6 +209,10 @@ class Risks:
             self.lacking.append((deviation, wanted))
         elif (guard := Guard(deviation, index, b"", _AFTER)) not in self.guards:
             self.guards.append(guard)
+
+    def _splits_ties(self, deviation: Deviation) -> bool:
+        """Whether an index can separate numbers that are read as equal, and that a later field of the sort orders."""
+        return deviation.cause is Cause.ROUNDING and deviation.path in self._ordered[:-1]
 
     def _at(self, path: str) -> list[Deviation]:
         return [one for one in self._form.deviations(path) if one.cause not in _BY_FILTER or self._matters(one)]
@@ -354,12 +358,16 @@ def _has_path(index: Index, path: str) -> bool:
 
 
 def usual_guard_indexes(form: Form, collection: Collection) -> list[Index]:
-    """List the guard indexes for equality on the shard key, `_id` and each index, then those for an index's order."""
+    """List the guard indexes for equality on the shard key, `_id` and each index, then those for an index's order.
+
+    The last ones are for that order with `_id` after it, as a page has it.
+    """
     risks = [Risks(form, collection, Plan(), dict.fromkeys([*collection.placement, "_id"]), (), None)]
-    for is_sorted in (False, True):
+    for is_sorted, ties in ((False, ()), (True, ()), (True, ("_id",))):
         for index in collection.ready_indexes:
             plan, paths = Plan(scans=(Scan(index, ()),)), [path for path, _ in index.fields if "$" not in path]
-            risks.append(Risks(form, collection, plan, {} if is_sorted else dict.fromkeys(paths), paths, None))
+            spec = {} if is_sorted else dict.fromkeys(paths)
+            risks.append(Risks(form, collection, plan, spec, [*paths, *ties], None))
     return list({index.name: index for one in risks for index in one.guard_indexes}.values())
 
 

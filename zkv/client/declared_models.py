@@ -3,8 +3,10 @@
 import re
 import sys
 from collections.abc import Hashable
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 from weakref import WeakKeyDictionary
+
+_NAMESAKES_MAX: Final = 8  # a function can make another class of one name for each request; the latest ones count
 
 
 class DeclaredModel(NamedTuple):
@@ -31,6 +33,8 @@ class CollectionModels:
         self._handles[handle] = None
         if new.model not in self._declared:
             for old in [one for one in list(self._declared) if _replaces(new.model, one)]:
+                self._declared.pop(old, None)
+            for old in [one for one in list(self._declared) if _name(one) == _name(new.model)][: 1 - _NAMESAKES_MAX]:
                 self._declared.pop(old, None)
             self._declared[new.model] = new
             told = [one for reference in self._handles.keyrefs() if (one := reference()) is not None]
@@ -60,9 +64,13 @@ def models_of(client: object) -> DeclaredModels:
 
 def _replaces(new: Any, old: Any) -> bool:
     """Whether a class has taken the name of another, as in a notebook, or repeats it, as in a function."""
-    if (new.__module__, new.__qualname__) != (old.__module__, old.__qualname__):
+    if _name(new) != _name(old):
         return False
     return getattr(sys.modules.get(new.__module__), new.__qualname__, None) is new or _text(new) == _text(old)
+
+
+def _name(model: Any) -> tuple[str, str]:
+    return model.__module__, model.__qualname__
 
 
 def _text(model: Any) -> str:

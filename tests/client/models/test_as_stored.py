@@ -73,7 +73,18 @@ def test_none_counts_in_a_unique_index(was_lenient: bool) -> None:
     shop = Shop()
     opened(shop, PHONE, as_stored=not was_lenient).insert_one(Account(id=1))
     accounts = opened(shop, PHONE)
-    assert refusal(accounts.insert_one, Account(id=2)) == refusal(accounts.raw.insert_one, {"_id": 2}) == 11000
+    assert refusal(accounts.insert_one, Account(id=2)) == 11000
+    migrate_indexes(accounts)
+    assert refusal(accounts.raw.insert_one, {"_id": 2}) == 11000
+
+
+def test_option_takes_no_none_from_another_handle() -> None:
+    shop = Shop()
+    lenient = opened(shop, PHONE, as_stored=False)
+    lenient.insert_one(Account(id=1))
+    opened(shop, PHONE).ensure_indexes()
+    lenient.insert_one(Account(id=2))
+    assert lenient.count_documents({"phone": None}) == 2
 
 
 def test_index_that_allows_many_nones_refuses_writes_until_it_is_migrated() -> None:
@@ -106,10 +117,16 @@ def test_option_needs_a_model_and_a_bool() -> None:
 
 
 @pytest.mark.parametrize("as_stored", [False, True])
-def test_only_a_write_builds_a_ttl_index(as_stored: bool) -> None:
+def test_only_a_write_builds_a_ttl_index(as_stored: bool, caplog: pytest.LogCaptureFixture) -> None:
     accounts = opened(Shop(), [zkv.Index("seen", expireAfterSeconds=60), "plan"], as_stored=as_stored)
     accounts.raw.insert_one({"_id": 1, "seen": datetime(2020, 1, 1, tzinfo=UTC)})
     assert len(accounts.find().to_list()) == 1
-    assert "seen_1" not in accounts.raw.index_information()
+    assert ("seen_1" in accounts.raw.index_information(), caplog.text) == (False, "")
     accounts.insert_one(Account(id=2))
     assert "seen_1" in accounts.raw.index_information()
+
+
+def test_read_with_a_hint_builds_a_ttl_index() -> None:
+    accounts = opened(Shop(), [zkv.Index("seen", expireAfterSeconds=60)], as_stored=False)
+    accounts.raw.insert_one({"_id": 1})
+    assert accounts.find().to_list() == accounts.find(hint="seen_1").to_list() == [Account(id=1)]

@@ -15,7 +15,7 @@ from typing_extensions import TypeAliasType
 
 import zkv
 from tests.client.models.carts import Cart, Line
-from tests.client.models.memory_database import database, holding, migrate
+from tests.client.models.memory_database import build_guard_indexes, database, holding, migrate
 from tests.documents.store.shop import Shop
 
 ROLE = "user"
@@ -100,6 +100,27 @@ def test_field_with_a_factory_is_backfilled_by_none(factory: Any, missing: Any, 
     things.raw.insert_one({})
     updates = [things.update_many({"value": missing}, {"$set": {"value": factory()}}) for _ in range(2)]
     assert [one.modified_count for one in updates] == [1, 0]
+
+
+def test_optional_field_with_a_steady_factory_is_not_none() -> None:
+    things = holding(model(str | None, Field(default_factory=lambda: ROLE)), {})
+    assert things.delete_many({"value": {"$in": [None, "banned"]}}).deleted_count == 0
+
+
+def test_test_for_none_changes_no_other_condition() -> None:
+    things = holding(model(date | None, Field(default_factory=date.today)), {})
+    old, never = {"value": {"$lt": date(2020, 1, 1)}}, {"value": None, "_id": -1}
+    assert things.count_documents({"$or": [never, {"value": {"$gt": date(2020, 1, 1)}}]}) == 1
+    assert things.count_documents({"$or": [never, old]}) == things.count_documents({"$nor": [{"value": None}]}) == 0
+
+
+@pytest.mark.parametrize(("factory", "path"), [(list, "value"), (lambda: [0], "value"), (lambda: [], "value.rank")])  # noqa: PIE807
+def test_query_reads_no_documents_whose_factory_cannot_match(factory: Any, path: str) -> None:
+    kind, match = (list[int], [7]) if path == "value" else (list[Ranked], [{"id": 1, "rank": 7}])
+    things = holding(model(kind, Field(default_factory=factory)), *[{}] * 250, {"value": match})
+    things.raw.create_index(path)
+    build_guard_indexes(things)
+    assert things.find({path: 7}).explain()["executionStats"]["totalDocsExamined"] == 1
 
 
 @pytest.mark.parametrize("factory", [list, lambda: []])  # noqa: PIE807

@@ -89,13 +89,33 @@ def test_default_applies_only_to_documents_of_the_own_kind(indexes: list[str]) -
     cats, dogs = declared(Cat, Dog, indexes=indexes)
     if indexes:
         dogs.raw.create_index("trained")
-    cats.insert_many([Cat(1), Cat(2, Kind.DOG)])
+    cats.insert_many([Cat(1), Cat(2)])
     dogs.raw.insert_one({"_id": 3, "kind": "dog", "tricks": 1})
     assert dogs.distinct("tricks") == [1]
     assert [one.id for one in dogs.find({"trained": False})] == [3]
     assert dogs.delete_many({"trained": False}).deleted_count == 1
     dogs.update_one({"id": 1}, {"$inc": {"tricks": 1}})
-    assert cats.raw.find().to_list() == [{"_id": 1, "kind": "cat", "tricks": 1}, {"_id": 2, "kind": "dog"}]
+    assert cats.raw.find().to_list() == [{"_id": 1, "kind": "cat", "tricks": 1}, {"_id": 2, "kind": "cat"}]
+
+
+def test_stored_tag_decides_before_the_other_fields() -> None:
+    cats, dogs = declared(make_dataclass("NewCat", [("lives", int, 9)], bases=(Cat,)), Dog)
+    cats.raw.insert_one({"_id": 1, "kind": "cat", "tricks": 0})
+    assert dogs.delete_many({"trained": False}).deleted_count == 0
+    assert cats.find_one_and_update({"lives": 9}, {"$inc": {"lives": -1}}, return_document=True).lives == 8
+
+
+def test_field_that_both_kinds_declare_alike_keeps_its_default() -> None:
+    full, view = declared(create_model("Full", __base__=NewUser, email=str), NewUser)
+    full.raw.insert_one({"_id": 1, "name": "a", "email": "a@example.org"})
+    view.update_one({"credits": 10}, {"$inc": {"credits": -1}})
+    assert (full.find_one().credits, full.find_one().email) == (9, "a@example.org")
+
+
+def test_classes_that_differ_for_each_request_do_not_pile_up() -> None:
+    shop = database(Shop())
+    handles = [shop.collection("things", create_model("Local", tenant=(int, number))) for number in range(30)]
+    assert len(handles[-1]._declared.mapping.others) < 8
 
 
 def test_model_counts_before_and_after_its_handle() -> None:
@@ -113,7 +133,7 @@ def test_older_document_belongs_to_the_model_that_lacks_least() -> None:
 
     users, admins = declared(NewUser, NewAdmin)
     users.raw.insert_many([{"_id": 1, "name": "ann"}, {"_id": 2, "name": "root", "role": "admin"}])
-    assert [one.id for one in users.find({"credits": 10})] == [1]
+    assert [one.id for one in users.find({"credits": 10})] == [1, 2]
     assert [one.id for one in admins.find({"credits": 10, "role": "admin"})] == [2]
 
 

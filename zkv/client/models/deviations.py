@@ -1,6 +1,6 @@
 """Derives from a model in which other forms a document can hold the value at a path, and still be read."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime
 from decimal import Decimal
 from enum import Enum
@@ -95,6 +95,27 @@ def selector(mapping: ModelMapping[Any], path: str, place: int) -> bytes:
         return b""
     deviates = tests[0] if len(tests) == 1 else {"$or": tests}
     return encode({"$and": [deviates, *conditions(mapping.model, mapping.fields, "")]})
+
+
+def values_of_factories(
+    mapping: ModelMapping[Any], path: str, is_steady: Callable[[Field], bool | None]
+) -> list[Any] | None:
+    """Implement `Form.values_of_factories`. `is_steady` tells whether two calls of a factory agree, or None."""
+    steps, found = _follow(mapping, path)[1], []
+    for step in steps:
+        if not step.field.has_factory:
+            values = [] if _default_values(step, steps, Values(mapping.times)) is not None else None
+        elif (steady := is_steady(step.field)) is None:
+            values = None
+        elif steady:
+            constant = step._replace(field=step.field._replace(is_constant=True))
+            values = _default_values(constant, steps, Values(mapping.times))
+        else:  # a top-level field then counts as missing
+            values = [] if step is steps[0] and not has_hooks(step.kind) else None
+        if values is None:
+            return None
+        found += values
+    return found
 
 
 class TextField(NamedTuple):
@@ -208,7 +229,7 @@ def _default_values(step: _Step, steps: Sequence[_Step], values: Values) -> list
         return None
     try:
         default = values.store(field.default(), field.shape, field.name)
-    except ValueError:
+    except (ValueError, LookupError):  # a factory can also lack its context variable
         return None
     return [one for one in index_values({"value": default}, ".".join(["value", *step.rest])) if one is not None]
 
@@ -277,7 +298,9 @@ def _tests(mapping: ModelMapping[Any], deviation: Deviation) -> Iterator[Documen
     else:
         names = cause is Cause.NAME and bool(deviation.values)
         for step in steps:
-            if step.field.other_names if names else _default_values(step, steps, Values(mapping.times)) != []:
+            defaults = _default_values(step, steps, Values(mapping.times))
+            is_cause = defaults if cause is Cause.DEFAULT else defaults is None
+            if step.field.other_names if names else is_cause:
                 yield _missing(step, path.split(".")[: -1 - len(step.rest)], "", has_other_name=names)
 
 

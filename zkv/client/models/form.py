@@ -14,12 +14,12 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 from bson import Binary, Decimal128, Int64, ObjectId
 
 from zkv.client.models.conversion import Conversion
-from zkv.client.models.deviations import TextField, deviations, selector, text_field
+from zkv.client.models.deviations import TextField, deviations, selector, text_field, values_of_factories
 from zkv.client.models.form_checks import FieldChecks
-from zkv.client.models.kinds import fits_rival_best, is_same_kind
+from zkv.client.models.kinds import is_same_kind, rival_of, shared_names
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.renames import Renames, new_names, of_writes, renames_in
-from zkv.client.models.shapes import Field, Refused, Shape, converts_objects, has_hooks
+from zkv.client.models.shapes import Field, Refused, Shape, converts_objects
 from zkv.client.models.spellings import IN_ANY_DOCUMENT, may_begin, parse_text, with_parsed
 from zkv.client.models.stored_tests import (
     LOGICAL,
@@ -30,6 +30,7 @@ from zkv.client.models.stored_tests import (
     stored_paths,
     tested_for_none,
     with_stored,
+    without_tests_for_none,
 )
 from zkv.client.models.undeclared import MOVED, RESIZED, SAVED, Merge
 from zkv.client.models.values import ShownValues, Values
@@ -42,11 +43,11 @@ from zkv.documents.store.catalogue.forms import Cause, Deviation, WantedGuard
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import Collection, Rename, TextReader
 from zkv.documents.updates.update import Targets, Update
-from zkv.documents.values.index_entries import index_values
 from zkv.documents.values.order import NUMBER
 from zkv.errors import CodecError
 
 M = TypeVar("M")
+_Spec = Mapping[str, Any]
 _log: Final = logging.getLogger("zkv.models")
 _CACHED: Final = 256  # sets of paths; the keys of a dict can make any number of them
 _NOT_PATHS: Final = LOGICAL | {"$expr", "$text", "$comment"}
@@ -58,7 +59,8 @@ class ModelForm(Generic[M]):
     def __init__(self, mapping: ModelMapping[M], others: "Callable[[], Sequence[ModelForm[Any]]]" = tuple) -> None:
         self.mapping = mapping
         self._others = others
-        self._is_steady: dict[str, bool] = {}  # by the name of a field with a default factory
+        self._is_steady: dict[object, bool] = {}  # by default factory
+        self._shared: dict[ModelForm[Any], frozenset[str]] = {}
         self.shape = Shape(mapping.model)
         self.deviations: Callable[[str], Sequence[Deviation]] = lru_cache(_CACHED)(partial(deviations, mapping))
         self.lens: Callable[[Paths, bool], ModelLens] = lru_cache(_CACHED)(partial(ModelLens, self))
@@ -95,10 +97,16 @@ class ModelForm(Generic[M]):
             return False
         return True
 
-    def is_of_other_kind(self, document: Document) -> bool:
-        """Whether the document belongs to another kind of model that the app declares."""
+    def owner_of(self, document: Document) -> "ModelForm[Any] | None":
+        """Return the declared model of another kind to which the document belongs, or None."""
         own, rivals = self._kinds
-        return bool(rivals) and fits_rival_best(document, own, rivals)
+        return rival_of(document, own, rivals) if rivals else None
+
+    def shared_with(self, owner: "ModelForm[Any]") -> frozenset[str]:
+        """Return the names of the fields that this model reads as that one does."""
+        if owner not in self._shared:
+            self._shared[owner] = shared_names(self.fields, owner.fields)
+        return self._shared[owner]
 
     @cached_property
     def _kinds(self) -> "tuple[list[ModelForm[Any]], list[ModelForm[Any]]]":
@@ -107,28 +115,25 @@ class ModelForm(Generic[M]):
         rivals = [one for one in others if not is_same_kind(self.fields, one.fields)]
         return [self, *(one for one in others if one not in rivals)], rivals
 
-    def is_steady(self, field: Field, document: Document) -> bool:
-        """Whether two calls of a field's default factory agree. A read lies between them, so that a clock advances.
+    def is_steady(self, field: Field) -> bool | None:
+        """Whether two calls of a field's default factory agree. Returns None if it fails.
 
-        A factory can count its calls. So it is called only when a query meets a document that lacks the field.
+        A factory can count its calls. So it is first called when a query may have met a document that lacks the field.
         """
         assert field.default is not None
-        if field.name not in self._is_steady:
-            with self.mapping.refusing("a default factory has failed"):
+        if field.default not in self._is_steady:
+            with suppress(CodecError), self.mapping.refusing("a default factory has failed"):
                 first = field.default()
-                self.reads(document)
-                self._is_steady[field.name] = bool(first == field.default())
-        return self._is_steady[field.name]
+                decode(encode({"": [*range(100)]}))  # a clock advances meanwhile
+                self._is_steady[field.default] = bool(first == field.default())
+        return self._is_steady.get(field.default)
 
-    def index_values_of_missing(self, path: str) -> Sequence[Any] | None:
-        """Return what this query sees in place of a missing field, or None if that depends on the document."""
-        field = next((one for one in self.fields if one.stored == path and one.has_factory), None)
-        if field is None or field.has_derived_default or has_hooks(self.mapping.model):
+    def values_of_factories(self, path: str, *, asks: bool) -> Sequence[Any] | None:
+        """Return the index values that default factories now give a missing field, or None."""
+        if not asks and not self._is_steady:
             return None
-        default = self.defaults([field], {})
-        if not default:
-            return None if self._is_steady.get(field.name, True) else []
-        return index_values(default, path)
+        known = self.is_steady if asks else lambda field: self._is_steady.get(field.default)
+        return values_of_factories(self.mapping, path, known)
 
     def migrated(self, document: Document, kept: set[str] | None = None) -> Document:
         """Return a document in the model's form, with its `_id` and its undeclared fields. See `Conversion` for `kept`.
@@ -148,7 +153,7 @@ class ModelForm(Generic[M]):
             lens = self.lens(frozenset(spec), True)
         else:  # only an expression can tell None from a missing field
             lens = self.lens(filter_paths(spec), not has_any(spec, frozenset(("$expr",))))
-        test = _FormFilter(usual, lens, spec, lambda: compile(split(spec)) if has_any(spec, OF_STORED) else None)
+        test = _FormFilter(usual, lens, spec, compile)
         return Filter(test.matches, test.position, usual.places, usual.tests_types, test.for_page)
 
     def update(self, compiled: Update, spec: Mapping[str, Any], array_filters: Any) -> Update:
@@ -185,10 +190,11 @@ class ModelForm(Generic[M]):
         at the paths of the `readers` that a migration has recorded.
         """
         lens = self.lens(frozenset(paths), True)
-        if lens.passes((document,)) or self.is_of_other_kind(document):
+        if lens.passes((document,)):
             return document
+        readers = readers if self.owner_of(document) is None else ()
         with suppress(DocumentError):  # a value that cannot be stored equals no stored one
-            document = lens.as_read(document)
+            document = lens.shown(document)
         for path in sorted({one.path for one in readers}.intersection(paths)):
             if (field := self.text_field(path)) and field.shape.only in IN_ANY_DOCUMENT:
                 document = with_parsed(
@@ -207,12 +213,12 @@ class ModelForm(Generic[M]):
                 raise
         return decode(encode(stored))
 
-    def defaults(self, fields: Sequence[Field], document: Document) -> Document:
+    def defaults(self, fields: Sequence[Field]) -> Document:
         """Return the steady defaults of these fields as BSON, apart from None and those that need a serializer."""
         values, found = Values(self.mapping.times), {}
         for field in fields:
             with suppress(Refused, CodecError):
-                if field.default is None or (field.has_factory and not self.is_steady(field, document)):
+                if field.default is None or (field.has_factory and not self.is_steady(field)):
                     continue
                 if (default := self.mapping.attempt("a default factory has failed", field.default)) is not None:
                     found[field.stored] = values.store(default, field.shape, field.name)
@@ -276,27 +282,34 @@ class ModelLens(FieldChecks):
         super().__init__(mapping.values(), mapping.model, mapping.fields, parts, null_may_lack=null_may_lack)
         self.other_names = {name for field, _ in self.checks for name in field.other_names}
 
-    def shown(self, document: Any, none_tested: Container[str] = ()) -> Any:
-        """Return `as_read` of a document, unless it is of another kind."""
-        return document if self._form.is_of_other_kind(document) else self.as_read(document, none_tested)
+    def shown(self, document: Any) -> Any:
+        """Return `as_read` of a document. One of another kind changes only in the fields that its own model shares."""
+        owner = self._form.owner_of(document)
+        return self.as_read(document, None if owner is None else self._form.shared_with(owner))
 
-    def as_read(self, document: Any, none_tested: Container[str] = ()) -> Any:
-        """Return the document with the values that the model reads at the paths.
+    def as_read(self, document: Any, only: Container[str] | None = None) -> Any:
+        """Return the document with the values that the model reads at the paths, or `only` in these fields.
 
-        A field stays missing if its factory gives another value at each call. A factory such as `date.today` looks
-        steady, so a test for None finds the missing field too, unless the default is an empty list or dict.
+        A field stays missing if its factory gives another value at each call.
         """
         if failing := self.failing(document):
             CURRENT.get().has_asked_model = True
-        fields = [one for one in failing if not self._is_generated(one, document)]
+        fields = [one for one in failing if (only is None or one.stored in only) and not self._varies(one, document)]
         read = self._read(document, fields) if fields else None
-        if not read:
-            return document
-        for one in fields if none_tested else ():
-            is_open = one.stored in none_tested and read.get(one.stored) not in ([], {})
-            if is_open and self._is_from_factory(one, document):
-                read.pop(one.stored, None)
-        return document | read
+        return document | read if read else document
+
+    def open_to_backfill(self, document: Document, shown: Document, names: Container[str]) -> frozenset[str]:
+        """Select the missing fields with a factory that a test for None also finds.
+
+        A factory such as `date.today` looks steady, and a backfill must find its field. So the test finds each date.
+        It also finds any other value but an empty container, if the field cannot be None and the test can mean no more.
+        """
+        found = [one for one in self._form.fields if one.stored in names and self._is_from_factory(one, document)]
+        return frozenset(
+            one.stored
+            for one in found
+            if isinstance(value := shown.get(one.stored), datetime) or not (one.shape.allows_none or value in ([], {}))
+        )
 
     def shown_to_write(self, document: Document) -> Document:
         """Return what an update works on. It has no undeclared fields, and can repair an invalid document."""
@@ -307,19 +320,16 @@ class ModelLens(FieldChecks):
         except DocumentError:  # the check of the write refuses it, unless it replaces that value
             read = None
         if read is None:
-            read = self._form.defaults([one for one in fields if one.stored not in declared], document)
+            read = self._form.defaults([one for one in fields if one.stored not in declared])
         return declared | read
 
     def both_versions(self, document: Mapping[str, Any], shown: Document) -> Document:
         """Return what a filter from `split` tests."""
         return both_versions(self._form.mapping.values(of_read=True), document, shown, self._form.shape)
 
-    def _is_generated(self, field: Field, document: Document) -> bool:
+    def _varies(self, field: Field, document: Document) -> bool:
         """Whether a factory supplies the field, and gives another value at each read."""
-        try:
-            return self._is_from_factory(field, document) and not self._form.is_steady(field, document)
-        except CodecError:  # the read fails too
-            return True
+        return self._is_from_factory(field, document) and not self._form.is_steady(field)
 
     def _is_from_factory(self, field: Field, document: Document) -> bool:
         if not field.has_factory or not document.keys().isdisjoint(field.names):
@@ -346,34 +356,44 @@ class ModelLens(FieldChecks):
 class _FormFilter:
     """Tests a document by the `usual` filter if it is in the model's form."""
 
-    def __init__(
-        self, usual: Filter, lens: ModelLens, spec: Mapping[str, Any], compile_split: Callable[[], Filter | None]
-    ) -> None:
-        self._usual, self._lens, self._spec, self._compile_split = usual, lens, spec, compile_split
+    def __init__(self, usual: Filter, lens: ModelLens, spec: _Spec, compile: Callable[[_Spec], Filter]) -> None:
+        self._usual, self._lens, self._spec, self._compile = usual, lens, spec, compile
 
     @cached_property
     def _tested_for_none(self) -> set[str]:
         return set(tested_for_none(self._spec))
 
     @cached_property
-    def _split(self) -> Filter | None:
-        return self._compile_split()
+    def _tests_stored(self) -> bool:
+        return has_any(self._spec, OF_STORED)
+
+    @cached_property
+    def _variants(self) -> dict[frozenset[str], Filter]:
+        """The filters for other documents, by the names of the fields that pass each test for None."""
+        return {} if self._tests_stored else {frozenset(): self._usual}
 
     def matches(self, document: Mapping[str, Any]) -> bool:
         if self._lens.passes((document,)):
             return self._usual.matches(document)
-        shown = self._lens.shown(document, self._tested_for_none)
-        if self._split:
-            return self._split.matches(self._lens.both_versions(document, shown))
-        return self._usual.matches(shown)
+        filter, seen = self._in_form(document)
+        return filter.matches(seen)
 
     def position(self, document: Mapping[str, Any]) -> int | None:
         if self._lens.passes((document,)):
             return self._usual.position(document)
-        shown = self._lens.shown(document, self._tested_for_none)
-        if self._split:
-            return self._split.position(self._lens.both_versions(document, shown))
-        return self._usual.position(shown)
+        filter, seen = self._in_form(document)
+        return filter.position(seen)
+
+    def _in_form(self, document: Any) -> tuple[Filter, Document]:
+        """Return the filter for a document in another form, and what that filter tests."""
+        lens, names = self._lens, frozenset[str]()
+        shown = lens.shown(document)
+        if self._tested_for_none:
+            names = lens.open_to_backfill(document, shown, self._tested_for_none)
+        if names not in self._variants:
+            spec = without_tests_for_none(self._spec, names)
+            self._variants[names] = self._compile(split(spec) if self._tests_stored else spec)
+        return self._variants[names], lens.both_versions(document, shown) if self._tests_stored else shown
 
     def for_page(self, documents: Sequence[Mapping[str, Any]]) -> Callable[[Mapping[str, Any]], bool] | None:
         return self._usual.matches if self._lens.passes(documents) else None
@@ -394,7 +414,7 @@ class _FormUpdate(NamedTuple):
     ) -> Document:
         if is_insert:  # `$inc` by 1 inserts a count of 1, whatever its default is
             return self.usual.apply(document, environment, is_insert=True)
-        if self._is_usual(document) or self.form.is_of_other_kind(document):
+        if self._is_usual(document) or self._works_on_stored(document):
             return self.usual.apply(document, environment, position=position)
         try:
             needs_all = self.is_replacement and self._has_new_name(document)  # to see which fields a save changes
@@ -423,6 +443,14 @@ class _FormUpdate(NamedTuple):
         if self.form.renames and self._has_new_name(document):
             return False
         return self.lens.passes((document,))
+
+    def _works_on_stored(self, document: Document) -> bool:
+        """Whether the document is of another kind, and the write concerns more than the fields that both share."""
+        if (owner := self.form.owner_of(document)) is None:
+            return False
+        return self.is_replacement or not self.form.shared_with(owner).issuperset(
+            one.stored for one, _ in self.lens.checks
+        )
 
     def _has_new_name(self, document: Document) -> bool:
         """Whether the document has, at any depth, a name to which another model has renamed a field."""

@@ -52,12 +52,13 @@ class IndexUpkeep:
             if one.status is Status.DIFFERENT or (one.status is not Status.PRESENT and one.fingerprint in failures):
                 raise DocumentError(self._refusal(collection, one), Code.CannotCreateIndex)
 
-    def before_read(self) -> Steps[None]:
+    def before_read(self, has_hint: bool = False) -> Steps[None]:
         """Create the new indexes if that is possible. A read or delete also works without them."""
-        if self._indexes.is_empty or self._client_store.cached(self._namespace) is self._indexes.readable:
+        is_prepared = self._client_store.cached(self._namespace) is self._indexes.readable
+        if self._indexes.is_empty or (is_prepared and not has_hint):
             return
         try:
-            yield from self._prepare_read()
+            yield from self._prepare_read(with_ttl=has_hint or self._is_in_transaction)
         except _CANNOT_BUILD as error:
             log.info("cannot create the declared indexes of %s: %s", self._namespace, error)
 
@@ -92,13 +93,15 @@ class IndexUpkeep:
             self._namespace, self._indexes.specs, self._form, is_strict=self._form is None
         )
 
-    def _prepare_read(self) -> Steps[None]:
+    def _prepare_read(self, *, with_ttl: bool) -> Steps[None]:
         """Try each new index once for a client, so that a build that fails does not slow down all reads.
 
         An absent collection is created only for a search, which fails without its index, and for a transaction, whose
-        later write would otherwise conflict with this read. Outside a transaction, a read builds no TTL index.
+        later write would otherwise conflict with this read.
+
+        A TTL index begins to delete documents, so only a transaction or a query with a hint builds it.
         """
-        declarations, with_ttl = self._declarations, self._is_in_transaction
+        declarations = self._declarations
         if self._form is None and not self._is_in_transaction:
             return
         creates = self._is_in_transaction or self._indexes.has_search
@@ -121,7 +124,7 @@ class IndexUpkeep:
                 raise
             tried |= missing
         else:
-            yield from self._warn(collection)
+            yield from self._warn(collection, with_ttl=with_ttl)
             self._indexes.readable = collection
 
     def _prepare_and_write(self, write: Callable[[], Steps[T]]) -> Steps[T]:
@@ -149,14 +152,14 @@ class IndexUpkeep:
         finally:
             if self._is_in_transaction:
                 self._store.forget(self._namespace)
-        yield from self._warn(collection)
+        yield from self._warn(collection, with_ttl=with_ttl)
         return collection
 
     def _outside(self, steps: Steps[T]) -> Steps[T]:
         return outside_transaction(steps) if self._is_in_transaction else steps
 
-    def _warn(self, collection: Collection) -> Steps[None]:
-        for one in (yield from self._outside(self._declarations.new_differences(collection))):
+    def _warn(self, collection: Collection, *, with_ttl: bool = True) -> Steps[None]:
+        for one in (yield from self._outside(self._declarations.new_differences(collection, with_ttl=with_ttl))):
             log.warning(
                 "the %s %s of %s is absent or differs from its declaration; if this code is current, run `zkv migrate`",
                 "unique index" if one.definition.is_unique else "index",

@@ -1,6 +1,7 @@
 """Decides whether a stored object is of a model's kind. No other module does.
 
-An object of another kind is filtered as it is stored, and replaced whole. There are two ways to know such an object:
+An object of another kind is filtered as it is stored, and replaced whole. Only the fields that its own model declares
+alike keep their defaults. There are two ways to know such an object:
 
 - It lacks the model's marks: a required field, or the value of a tag. That needs no other model, so the marks also
   serve hidden indexes as `conditions`, and other processes as a `Signature`.
@@ -10,7 +11,7 @@ An object of another kind is filtered as it is stored, and replaced whole. There
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum
-from typing import Any, Literal, NamedTuple, Protocol
+from typing import Any, Literal, NamedTuple, Protocol, TypeVar
 
 from zkv.client.models.old_names import held_names
 from zkv.client.models.shapes import Field, Shape, converts_objects, fields_in
@@ -88,12 +89,23 @@ class Reader(Protocol):
         ...
 
 
-def fits_rival_best(document: Document, own: Sequence[Reader], rivals: Sequence[Reader]) -> bool:
-    """Whether the model that reads the document and fits it best is a rival. In a tie, it is not."""
-    for reader in sorted([*own, *rivals], key=lambda one: _misfit(document, one)):
-        if reader.reads(document):
-            return reader in rivals
-    return False
+R = TypeVar("R", bound=Reader)
+
+
+def rival_of(document: Document, own: Sequence[R], rivals: Sequence[R]) -> R | None:
+    """Return the model that reads the document and fits it best, if that is a rival. In a tie, it is none."""
+    readers = [*own, *rivals]
+    claims = [_claimed_tags(document, one) for one in readers]
+    tags = set().union(*claims)
+    ranked = sorted(zip(readers, claims, strict=True), key=lambda pair: _misfit(document, pair[0], tags - pair[1]))
+    best = next((reader for reader, _ in ranked if reader.reads(document)), None)
+    return best if best in rivals else None
+
+
+def shared_names(own: Sequence[Field], other: Sequence[Field]) -> frozenset[str]:
+    """Return the names of the fields that two models declare alike. Nothing shows that two factories are alike."""
+    theirs = {one.stored: one for one in other if not one.has_factory}
+    return frozenset(one.stored for one in own if one.stored in theirs and is_same_kind([one], [theirs[one.stored]]))
 
 
 def stored_by_others(model: Any, others: Sequence[Any]) -> dict[Any, set[str]]:
@@ -113,13 +125,17 @@ def _models_in(shape: Shape) -> list[Any]:
     return [kind for one in (shape, shape.items, shape.entries, shape.entries.items) for kind in one.models]
 
 
-def _misfit(document: Document, reader: Reader) -> tuple[int, bool, int, int]:
-    """Rank a model by the names that it lacks, then by whether it would store this document, then by its tags."""
-    surplus = document.keys() - {"_id", *(name for one in reader.fields for name in held_names(document, one))}
+def _claimed_tags(document: Document, reader: Reader) -> set[str]:
+    """Return the names of the model's tags that have their default in the document."""
     tags = [one for one in reader.fields if _is_tag(one) and one.stored in document and one.is_constant]
-    wrong = [one for one in tags if one.default is not None and document[one.stored] != _value(one.default())]
-    differing = reader.differing(document)
-    return len(surplus), bool(differing), len(wrong), len(differing)
+    return {one.stored for one in tags if one.default is not None and document[one.stored] == _value(one.default())}
+
+
+def _misfit(document: Document, reader: Reader, claimed_by_others: set[str]) -> tuple[int, int, int]:
+    """Rank a model by its tags that have another model's default, by the names that it lacks, and by other forms."""
+    tags = [one for one in reader.fields if one.stored in claimed_by_others and one.is_constant]
+    surplus = document.keys() - {"_id", *(name for one in reader.fields for name in held_names(document, one))}
+    return len(tags), len(surplus), len(reader.differing(document))
 
 
 def _only_adds(few: Sequence[Field], many: Sequence[Field], seen: set[tuple[Any, Any]]) -> bool:

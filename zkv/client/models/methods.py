@@ -249,7 +249,7 @@ class ModelMethods(Generic[M]):
         self, filter: Spec | None, sort: SortSpec | None, hint: str | Spec | None, **options: Any
     ) -> Steps[Cursor]:
         """Begin a query, and return its cursor."""
-        plain = yield from self._plain()
+        plain = yield from self._plain(has_hint=hint is not None)
         query = self._filter({} if filter is None else filter)
         hint = hint if hint is None or isinstance(hint, str) else self._order(hint)
         return (yield from plain.find(query, None, self._order(sort), hint=hint, **options))
@@ -299,9 +299,9 @@ class ModelMethods(Generic[M]):
         result = yield from self._write(lambda plain: plain.update(query, changes, array_filters=filters, **options))
         return self._with_id(result)
 
-    def _plain(self) -> Steps[CollectionMethods]:
+    def _plain(self, *, has_hint: bool = False) -> Steps[CollectionMethods]:
         """Return the methods for a read or delete."""
-        form, steps = self._form, self._upkeep.before_read()
+        form, steps = self._form, self._upkeep.before_read(has_hint)
         yield from self._after_postponed(form, steps) if form and form.postponed else steps
         return CollectionMethods(self._store.in_form(form), self._namespace, _AS_SENT)
 

@@ -18,6 +18,7 @@ _MARKERS: Final = {
     **dict.fromkeys(("PastDate", "FutureDate"), date),
     **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime),
 }
+_EMPTY: Final = (list, dict, set)  # as default factories, they run no code of the user
 
 
 class Refused(ValueError):
@@ -31,7 +32,7 @@ class Refused(ValueError):
 class Field(NamedTuple):
     """A field with its names in Python, in the document, and in the input of the library that builds the model.
 
-    - `is_constant`: the default is a value, and no factory.
+    - `is_constant`: the default is a value, or the class of an empty container.
     - `other_names`: a read also accepts the field under these.
     - `converts`: a validator gets the stored value, so a read may accept any type.
     - `has_derived_default`: a validator or other fields decide what a read makes of the missing field.
@@ -239,7 +240,7 @@ fields_in: Final[Callable[[Any], list[Field]]] = lru_cache(1_024)(_fields)
 def _pydantic_field(kind: Any, name: str, info: Any) -> Field:
     has_default = not info.is_required() and not info.default_factory_takes_validated_data
     default = partial(info.get_default, call_default_factory=True) if has_default else None
-    is_constant = has_default and info.default_factory is None
+    is_constant = has_default and info.default_factory in (None, *_EMPTY)
     is_ordered = any(getattr(one, "union_mode", "") == "left_to_right" for one in info.metadata)
     shape = Shape(*get_args(info.annotation)) if is_ordered else Shape(info.annotation)  # see `text_forms`
     field = Field(name, info.serialization_alias or name, name, shape, default, is_constant)
@@ -253,9 +254,9 @@ def _pydantic_field(kind: Any, name: str, info: Any) -> Field:
 
 
 def _default(field: Any, missing: object) -> tuple[Any, bool]:
-    """Return the function that gives a field's default, if it has one, and whether that default is a value."""
+    """Return the function that gives a field's default, if it has one, and its `Field.is_constant`."""
     if field.default_factory is not missing:
-        return field.default_factory, False
+        return field.default_factory, field.default_factory in _EMPTY
     return (
         (None, False) if field.default is missing or field.default is msgspec.UNSET else (lambda: field.default, True)
     )

@@ -1,6 +1,6 @@
 """Lets `$exists` and `$type` test what is stored, while the conditions beside them test what the model reads."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from zkv.client.models.alignment import aligned
@@ -110,10 +110,29 @@ def tested_for_none(spec: Mapping[str, Any]) -> Iterator[str]:
     for path, condition in spec.items():
         if path in LOGICAL:
             yield from (inner for one in condition for inner in tested_for_none(one))
-            continue
-        tests = condition if is_operators(condition) else {"$eq": condition}
-        if None in (tests.get("$eq", ""), *tests.get("$in", ())):
+        elif any(_asks_for_none(*test) for test in _tests(condition).items()):
             yield path
+
+
+def without_tests_for_none(spec: Mapping[str, Any], paths: Container[str]) -> Document:
+    """Return the filter for a document that passes each test for None at these paths."""
+    rest: Document = {}
+    for path, condition in spec.items():
+        if path in LOGICAL:
+            rest[path] = [without_tests_for_none(one, paths) for one in condition]
+        elif path not in paths or not any(_asks_for_none(*test) for test in _tests(condition).items()):
+            rest[path] = condition
+        elif others := {name: one for name, one in _tests(condition).items() if not _asks_for_none(name, one)}:
+            rest[path] = others
+    return rest
+
+
+def _tests(condition: Any) -> Mapping[str, Any]:
+    return condition if is_operators(condition) else {"$eq": condition}
+
+
+def _asks_for_none(operator: str, operand: Any) -> bool:
+    return (operator == "$eq" and operand is None) or (operator == "$in" and None in operand)
 
 
 def has_any(spec: Any, operators: frozenset[str]) -> bool:

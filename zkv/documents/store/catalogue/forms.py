@@ -137,8 +137,11 @@ class Form(Protocol):
         """Return an encoded filter that each stored document with the deviation matches. It is empty if none can."""
         ...
 
-    def index_values_of_missing(self, path: str) -> Sequence[Any] | None:
-        """Return what the caller now sees in place of a missing field, or None if that depends on the document."""
+    def values_of_factories(self, path: str, *, asks: bool) -> Sequence[Any] | None:
+        """Return the index values, apart from null, that default factories now give a missing field at this path.
+
+        Returns None if they depend on the document. Without `asks`, no factory is called for the first time.
+        """
         ...
 
     def report_lack(self) -> None:

@@ -72,6 +72,7 @@ class StoreState(NamedTuple):
     given_disk: Disk | None = None  # in place of that of the environment
     allows_disk: bool = True
     fills_timestamps: bool = True  # an insert or a replacement stores the time in place of Timestamp(0, 0)
+    counts_nulls: bool = False  # a second null is a duplicate, even if another model's field is optional
     form: Form | None = None  # in which filters, sorts and updates see the documents
 
     def known_declarations(self, collection: Collection) -> KnownDeclarations:

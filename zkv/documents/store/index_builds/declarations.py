@@ -12,7 +12,7 @@ not in the index row, because clients of release 0.6.0 rewrite that without the 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from zkv.core.shard.commands import Delete, Put
+from zkv.core.shard.commands import Put
 from zkv.documents.errors import Code, DocumentError, WriteConflict
 from zkv.documents.store.catalogue.catalogue import check, read_rows, rows_with_prefix
 from zkv.documents.store.catalogue.forms import Form, first_marks
@@ -30,7 +30,6 @@ from zkv.documents.store.indexes.declared import (
     optional_key,
     optional_paths,
     record_key,
-    required_paths,
 )
 from zkv.documents.store.indexes.specs import is_related, new_indexes, numbered
 from zkv.documents.store.layout import requests
@@ -69,7 +68,7 @@ class Declarations:
     """The indexes that one model declares for a collection. The state is that of a client, not of a transaction.
 
     `form` is that of the model. With `is_strict`, an absent index is built again unless a migration has retired it,
-    and a unique one counts each null.
+    and a unique one must count each null.
     """
 
     def __init__(
@@ -102,13 +101,14 @@ class Declarations:
             known.compared[self._key] = collection, records, found
         return found
 
-    def new_differences(self, collection: Collection) -> Steps[list[Declared]]:
+    def new_differences(self, collection: Collection, *, with_ttl: bool = True) -> Steps[list[Declared]]:
         """Return the indexes that are not exactly as declared. A client gets and marks each of them once.
 
         A record can be newer than the state, and then its index only seems absent. So an outdated state has no result.
         """
         reported = self.known(collection).reported
         found = [one for one in self.compare(collection) if not one.is_exact and one.fingerprint not in reported]
+        found = [one for one in found if with_ttl or not (one.expires and one.status is Status.MISSING)]
         if not found:
             return []
         current = yield from self._state.catalogue.current(self._namespace)
@@ -137,8 +137,6 @@ class Declarations:
             retired = yield from self._read_records(collection)
             if not (yield from self._record(collection)):
                 continue
-            if self._is_strict:
-                yield from self._count_nulls(collection)
             skipped = failed | (retired if is_explicit else self._paused_or_recorded(collection))
             wanted = [
                 one for one in self.compare(collection) if not is_related(one.definition, collection.ready_indexes)
@@ -209,14 +207,6 @@ class Declarations:
         """Return the key and the fingerprint of the record of each optional field."""
         fields = [(index, path) for index in definitions(collection, self._specs) for path in optional_paths(index)]
         return {optional_key(collection, *field): optional_fingerprint(*field) for field in fields}
-
-    def _count_nulls(self, collection: Collection) -> Steps[None]:
-        """Delete the records by which an earlier declaration has allowed a second null in these indexes."""
-        indexes = definitions(collection, self._specs)
-        keys = [optional_key(collection, index, path) for index in indexes for path in required_paths(index)]
-        rows = (yield from read_rows(keys)) if keys else {}
-        if deletes := [Delete(key) for key, row in rows.items() if row is not None]:
-            yield from requests.written(deletes)
 
     def _record(self, collection: Collection) -> Steps[bool]:
         """Write the missing records of ready indexes and optional fields. Returns False after a concurrent change."""

@@ -41,7 +41,7 @@ from zkv.documents.text.search import search_of
 from zkv.documents.values import encode_key, order, sort_key
 
 _OF_MISSING: Final = (Cause.DEFAULT, Cause.NAME)
-_BY_FILTER: Final = (Cause.DEFAULT, Cause.NESTED)  # some filters exclude these
+_BY_FILTER: Final = (Cause.DEFAULT, Cause.NAME, Cause.NESTED)  # some filters exclude these
 _WITHOUT_RANGE: Final = (Cause.NESTED, Cause.VALIDATOR, Cause.KEY)
 _WITHOUT_OWN_RANGE: Final = (*_WITHOUT_RANGE, Cause.SPELLING)  # only a guard index shows these
 _AFTER: Final = b"\xff"  # more than any byte that follows an encoded value in a key
@@ -215,11 +215,17 @@ class Risks:
         return deviation.cause is Cause.ROUNDING and deviation.path in self._ordered[:-1]
 
     def _at(self, path: str) -> list[Deviation]:
-        return [one for one in self._form.deviations(path) if one.cause not in _BY_FILTER or self._matters(one)]
+        return [one for one in self._form.deviations(path) if one.cause not in _BY_FILTER or self.matters(one)]
 
-    def _matters(self, deviation: Deviation) -> bool:
+    def matters(self, deviation: Deviation, *, asks: bool = False) -> bool:
+        """Whether documents with the deviation can make the plan wrong. See `Form.values_of_factories` for `asks`."""
+        if deviation.cause is Cause.NAME:
+            found = values_of_missing(self._form, deviation, asks=asks)
+            return found is None or (bool(found) and self._can_match(deviation._replace(values=tuple(found))))
         if deviation.cause is Cause.DEFAULT:
             return self._can_match(deviation)
+        if deviation.cause is not Cause.NESTED:
+            return True
         values = [] if deviation.path in self._ordered else _points(self._intervals(deviation.path))
         return not values or any(isinstance(one, Mapping | list) for one in values)  # no scalar equals an object
 
@@ -310,12 +316,12 @@ def named_ids(spec: Spec) -> Iterator[Any]:
             yield from _points(intervals({name: condition}).get(name))
 
 
-def values_of_missing(form: Form, deviation: Deviation) -> Sequence[Any] | None:
+def values_of_missing(form: Form, deviation: Deviation, *, asks: bool = False) -> Sequence[Any] | None:
     """Return the index values that all documents with this deviation show in place of a missing field, if known."""
     if deviation.cause is Cause.DEFAULT:
         return deviation.values
     is_of_factory = deviation.cause is Cause.NAME and not deviation.values
-    return form.index_values_of_missing(deviation.path) if is_of_factory else None
+    return form.values_of_factories(deviation.path, asks=asks) if is_of_factory else None
 
 
 def with_defaults_in_order(form: Form, plan: Plan, guards: Sequence[Guard], deviation: Deviation) -> Plan | None:

@@ -22,7 +22,6 @@ from zkv.documents.store.planning.other_forms import (
     Risks,
     named_ids,
     safe_from_rewrites,
-    values_of_missing,
     widened,
     with_defaults_in_order,
 )
@@ -216,7 +215,7 @@ class FormMatches(Matches):
         wanted = {
             (collection.id, index.name): WantedGuard(index, deviation.path)
             for deviation, index in risks.lacking
-            if (collection.id, index.name) not in form.unbuildable and values_of_missing(form, deviation) != []
+            if (collection.id, index.name) not in form.unbuildable and risks.matters(deviation, asks=True)
         }
         if state.is_at_one_moment:
             form.postponed |= wanted
@@ -231,7 +230,7 @@ class FormMatches(Matches):
         """Make the next plans allow for these deviations. Raises DocumentError if a search would miss a document."""
         for deviation in found:
             search = next((one for one in risks if deviation.path in one.searched), None)
-            if values_of_missing(self._form, deviation) == []:  # the caller sees the field as missing too
+            if not any(one.matters(deviation, asks=True) for one in risks):  # by what its default factory gives
                 self._absent = [*self._absent, deviation]
             elif search is not None:
                 yield from self._require_no_miss(collection, search, deviation)

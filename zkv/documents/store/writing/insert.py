@@ -268,7 +268,7 @@ class _Batch:
         key = retry.key(collection.roots[collection.bucket(self._first)]) if retry is not None else b""
         entry = self._decide(collection, key)
         if entry.errors:
-            yield from check_nulls(collection, entry.new.values())
+            yield from check_nulls(state, collection, entry.new.values())
         recorded = [Recorded(retry, key, entry.new)] if retry is not None and entry.new else []
         conditions = [CheckVersion(taken, ANY_VERSION) for taken in entry.duplicates]
         if not entry.changes and not recorded and len(entry.duplicates) < len(entry.new):

@@ -220,7 +220,7 @@ class _Runner:
                 and self._duplicates <= _UPSERTS_MAX
             ):
                 raise Interfered from None  # the other document may match
-            yield from check_nulls(collection, [refused.error])
+            yield from check_nulls(state, collection, [refused.error])
             key = first.session_key(collection)
             return [(yield from refuse(state, collection, refused.error, first.retry, key, first.statement))]
         return outcomes
@@ -347,7 +347,7 @@ class _BatchRunner(_Runner):
         if not outcomes:
             return []
         if len(changes) < len(outcomes):
-            yield from check_nulls(collection, outcomes)
+            yield from check_nulls(state, collection, outcomes)
         self._most, conditions = len(outcomes), documents.conditions(changes)
         if changes or retry is not None:
             yield from _commit(state, collection, jobs, outcomes, changes, conditions)

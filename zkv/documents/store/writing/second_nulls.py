@@ -5,6 +5,7 @@ from typing import Any
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.catalogue import read_rows
+from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.indexes.declared import optional_key, optional_paths, required_paths
 from zkv.documents.store.layout.collection import NOT_NULL, Collection, Index
 from zkv.documents.store.layout.requests import Steps
@@ -26,9 +27,9 @@ def null_paths(outcome: object) -> set[str]:
     return {path for path, value in key.items() if value is None}
 
 
-def check_nulls(collection: Collection, outcomes: Iterable[object]) -> Steps[None]:
+def check_nulls(state: StoreState, collection: Collection, outcomes: Iterable[object]) -> Steps[None]:
     """Raise SecondNull if one of these outcomes refuses a null that a model allows. They must not be committed yet."""
-    nulls = {path for outcome in outcomes for path in null_paths(outcome)}
+    nulls = {path for outcome in outcomes for path in null_paths(outcome) if not state.counts_nulls}
     for index in collection.indexes if nulls else ():
         if refused := nulls.intersection(required_paths(index)):
             wanted = yield from without_optional_nulls(collection, index)

@@ -92,7 +92,7 @@ class _Writer:
         except Refused as refused:
             if len(changes) == 1:
                 yield from confirm(collection)
-                yield from check_nulls(collection, [refused.error])
+                yield from check_nulls(self._state, collection, [refused.error])
                 raise refused.error from None
             self._most = matched // 2
             raise Interfered from None

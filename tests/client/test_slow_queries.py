@@ -121,6 +121,18 @@ def test_other_calls_warn(users: zkv.Collection, caplog: Log, call: Callable[[An
     assert advice in message
 
 
+@pytest.mark.parametrize(
+    "condition", [{"pets.legs": {"$gte": 0}}, {"gone": None}, {"gone": None, "$or": [{"team": 27}, {"age": 1}]}]
+)
+@pytest.mark.parametrize("sort", [None, "age"])
+def test_condition_that_rejects_nothing_gets_no_index(
+    users: zkv.Collection, caplog: Log, condition: Any, sort: Any
+) -> None:
+    users.find({**condition, "name": {"$regex": "N77", "$options": "i"}}, sort=sort, limit=5).to_list()
+    (message,) = caplog.messages
+    assert "add a condition" in message
+
+
 def test_queries_that_need_what_they_read_are_not_logged(users: zkv.Collection, caplog: Log) -> None:
     users.find(sort="name").to_list()
     users.count_documents({"age": {"$gt": 150}})

@@ -25,7 +25,10 @@ class _Use(IntEnum):
 
 
 class SlowQuery(NamedTuple):
-    """A query that has ended. `indexes` has the key patterns of the indexes of its collection."""
+    """A query that has ended. `indexes` has the key patterns of the indexes of its collection.
+
+    `has_avoidable_reads`: many of its documents have failed a condition that an index can serve, or its limit.
+    """
 
     collection: str
     filter: Spec
@@ -34,6 +37,7 @@ class SlowQuery(NamedTuple):
     read: int
     returned: int
     indexes: Sequence[Spec]
+    has_avoidable_reads: bool
 
     @property
     def shape(self) -> str:
@@ -44,13 +48,33 @@ class SlowQuery(NamedTuple):
     @property
     def advice(self) -> str:
         """What would make the query read less."""
-        keys = _helpful_keys(self.filter, self.sort)
+        keys = _helpful_keys(self.filter, self.sort) if self.has_avoidable_reads else []
         missing = [str(key) for key in keys if not any(_begins_with(index, key) for index in self.indexes)]
         if missing:
             return f"an index on {' and one on '.join(dict.fromkeys(missing))} would help"
         if 2 * self.skip > self.read:
             return "filter for the values after the last page instead of using `skip`"
         return "add a condition that an index can serve; `explain()` shows the plan"
+
+
+def indexable(filter: Spec) -> Spec:
+    """Return the conditions of a filter that the advised indexes serve."""
+    served: dict[str, Any] = {}
+    for name, condition in filter.items():
+        if name == "$and" or (name == "$or" and (_uses({name: condition}) or not _uses(filter))):
+            served[name] = list(map(indexable, condition))
+        elif name.startswith("$"):
+            continue
+        elif not _has_operators(condition):
+            served |= {name: condition} if any(_uses_of_field(name, condition)) else {}
+        else:
+            tests = {one: operand for one, operand in condition.items() if _serves(name, one, condition)}
+            served |= {name: tests} if tests else {}
+    return served
+
+
+def _serves(path: str, operator: str, condition: Spec) -> bool:
+    return any(_uses_of_field(path, {operator: condition[operator], "$options": condition.get("$options")}))
 
 
 def _shape(spec: Spec) -> str:

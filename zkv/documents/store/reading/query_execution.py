@@ -35,6 +35,7 @@ from zkv.documents.store.planning.plan_comparison import Contest, Goal
 from zkv.documents.store.planning.shapes import plans_by_shape
 from zkv.documents.store.planning.target_buckets import target_buckets
 from zkv.documents.store.planning.text_plans import no_text_index, with_scores
+from zkv.documents.store.reading.index_gain import IndexGain
 from zkv.documents.store.reading.intercepted_requests import with_requests
 from zkv.documents.store.reading.moved_documents import MovesSource
 from zkv.documents.store.reading.plan_switches import Progress
@@ -109,7 +110,8 @@ class Matches:
         self._namespace = namespace
         self._query = query
         self._is_repeatable = False  # within `at_one_moment`
-        self._found = 0
+        self._found = self._matched = 0  # documents that were returned, and that have passed the filter
+        self._gain: IndexGain | None = None
         self._sort_key = query.compile_sort()
         self._skip = query.skip
         self._left = query.limit or None
@@ -332,7 +334,18 @@ class Matches:
         if (report := self._state.environment().report_slow) is not None:
             query, keys = self._query, [{"_id": 1}, *(index.key_pattern for index in collection.indexes)]
             name = str(self._namespace)
-            report(SlowQuery(name, query.filter, query.sort, query.skip, self._examined, self._found, keys))
+            is_avoidable = self._gain is not None and self._gain.is_worthwhile(self._examined)
+            if self._sorted is not None and query.limit:  # an index in that order would stop at the limit
+                is_avoidable = is_avoidable or self._matched >= 2 * (query.skip + query.limit)
+            counts = (query.skip, self._examined, self._found)
+            report(SlowQuery(name, query.filter, query.sort, *counts, keys, is_avoidable))
+
+    def _judge_page(self, read: Sequence[Stored], discarded: int) -> None:
+        """Note what an index would have spared of a page in which few documents match."""
+        if self._gain is None and self._state.environment().report_slow is not None:
+            self._gain = IndexGain(self._query)
+        if self._gain is not None:
+            self._gain.add_page(read, discarded)
 
     def _from_beginning(self, consume: Callable[[], Steps[T]], *, may_mix: bool) -> Steps[T]:
         def attempt(opened: OpenCollection) -> "Steps[list[T]]":
@@ -378,6 +391,7 @@ class Matches:
         self._opened, opened.keys_examined, opened.passed = opened, 0, 0
         self.is_finished, self._examined, self._found, self._sorted = False, 0, 0, None
         self._skip, self._left = self._query.skip, self._query.limit or None
+        self._gain, self._matched = None, 0
         self._page_rows, self._progress = limits.FIRST_PAGE_ROWS, None
         if self._contest is not None:
             self._contest.begin_again()
@@ -551,7 +565,10 @@ class Matches:
         read, self._opened.passed = len(found) + self._opened.passed, 0
         self._count_read(read)
         if self.plan.needs_filter:
-            found = self._matching(found)
+            page, found = found, self._matching(found)
+            if 2 * self._examined >= READ_MIN and 2 * len(found) < read:
+                self._judge_page(page, read - len(page))
+        self._matched += len(found)
         if self._progress is not None:
             if contest is not None:
                 contest.add_page(read, self._opened.keys_examined - entries, len(found))

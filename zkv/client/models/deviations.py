@@ -101,7 +101,9 @@ def values_of_factories(
     mapping: ModelMapping[Any], path: str, is_steady: Callable[[Field], bool | None]
 ) -> list[Any] | None:
     """Implement `Form.values_of_factories`. `is_steady` tells whether two calls of a factory agree, or None."""
-    steps, found = _follow(mapping, path)[1], []
+    steps = _follow(mapping, path)[1]
+    found: list[Any] = []
+    values: list[Any] | None
     for step in steps:
         if not step.field.has_factory:
             values = [] if _default_values(step, steps, Values(mapping.times)) is not None else None

@@ -6,6 +6,7 @@ from typing import Any
 from pydantic import BaseModel
 
 import zkv
+from tools.application.pages import data
 from tools.costs.loads import Load, gather_leaders
 from zkv.client.async_documents import AsyncCollection
 from zkv.client.memoized import AsyncMemoized
@@ -44,6 +45,19 @@ def typed_loads(client: zkv.AsyncClient) -> dict[str, Load]:
     """Return a load that reads the sales of `application_loads` as models, and so sends a guard."""
     sales = client.app("shop").collection("sales", _Sale)
     return {"a typed page of 20": lambda _: sales.find({"user": "user1"}, sort=[("at", -1)], limit=20).to_list()}
+
+
+async def page_loads(client: zkv.AsyncClient) -> dict[str, Load]:
+    """Store 400 invoices of `tools.application.pages`, and return the loads that read those of one account."""
+    invoices = client.app("shop").collection("invoices", data.Invoice, indexes=[zkv.Index(data.INDEX)])
+    stored = data.invoices(400)
+    await invoices.insert_many(stored)
+    return {
+        "one invoice": lambda _: invoices.find_one({"id": stored[7].id}),
+        "a missing invoice": lambda _: invoices.find_one({"id": data.ABSENT}),
+        "a list of 50 invoices": lambda _: invoices.find({"account": 1}, sort=data.NEWEST, limit=50).to_list(),
+        "sums of 100 invoices": lambda _: invoices.raw.aggregate(data.MONTHS).to_list(),
+    }
 
 
 async def _newest(sales: AsyncCollection, number: int) -> None:

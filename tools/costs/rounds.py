@@ -14,7 +14,7 @@ from collections import Counter
 from typing import Final
 
 import zkv
-from tools.costs.application import application_loads, typed_loads
+from tools.costs.application import application_loads, page_loads, typed_loads
 from tools.costs.bulk import BulkLoad, bulk_loads
 from tools.costs.cluster import ADDRESS, Cluster
 from tools.costs.counter import BytecodeCounter, uncounted
@@ -45,6 +45,8 @@ async def run_loads(cluster: Cluster, counter: BytecodeCounter) -> Profiles:
     async for name, bulk in bulk_loads(cluster, client):
         profiles[name] = await _with_later_work(bulk, cluster, counter)
     for name, load in (await transaction_loads(client) | typed_loads(client)).items():
+        profiles[name] = await _usual_round(load, cluster, counter, bursts=1)
+    for name, load in (await page_loads(client)).items():
         profiles[name] = await _usual_round(load, cluster, counter, bursts=1)
     return {**profiles, "a second of rest": rest}
 

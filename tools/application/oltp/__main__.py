@@ -21,16 +21,13 @@ It needs Linux and the package psutil. PostgreSQL also needs psycopg and its pro
 import argparse
 import itertools
 import json
-import os
-import subprocess
 import sys
-import tempfile
 from contextlib import ExitStack
 from functools import partial
-from pathlib import Path
 from statistics import median
 from typing import Any, Final
 
+from tools.application.agents import ROOT, Agent, add_sources, checked_sources
 from tools.application.oltp.clients import DRIVERS, Record
 from tools.application.oltp.data import BANK_LOADS, MIX, SHOP_LOADS
 from tools.application.options import names
@@ -38,24 +35,6 @@ from zkv.lab.bench.rounds import alternating
 
 _LOADS: Final = (*BANK_LOADS, *SHOP_LOADS, "smallbank")
 _SERVERS: Final = {"gateway": "zkv", "serializable": "postgres"}  # of the drivers that have none of their own
-_ROOT: Final = Path(__file__).parents[3]
-
-
-class _Agent:
-    """A process of `agent.py` that imports zkv from `source`, and the tools from this tree."""
-
-    def __init__(self, stack: ExitStack, source: Path) -> None:
-        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="zkv-oltp-"))
-        Path(folder, "tools").symlink_to(_ROOT / "tools")
-        command, pipe = [sys.executable, "-m", "tools.application.oltp.agent"], subprocess.PIPE
-        paths = filter(None, [str(source), os.environ.get("PYTHONPATH")])
-        environment = os.environ | {"PYTHONPATH": os.pathsep.join(paths)}
-        process = subprocess.Popen(command, cwd=folder, env=environment, stdin=pipe, stdout=pipe, text=True)
-        self._process: Any = stack.enter_context(process)
-
-    def ask(self, *request: object) -> Any:
-        print(json.dumps(request), file=self._process.stdin, flush=True)
-        return json.loads(self._process.stdout.readline() or sys.exit("the process of a store has failed"))
 
 
 def _options() -> argparse.Namespace:
@@ -66,28 +45,24 @@ def _options() -> argparse.Namespace:
     add("--clients", type=int, nargs="+", default=[1, 8], help="numbers of processes; default: 1 8")
     add("--seconds", type=float, default=1.5, help="of a measurement; the mix takes three times as long")
     add("--rounds", type=int, default=3)
-    add("--source", type=Path, action="append", help="a tree of zkv in place of this one; repeat it to compare")
+    add_sources(parser)
     add("--shrink", type=int, choices=range(1, 11), default=1, help="divides the number of rows")
     add("--timeout", type=float, default=5, help="the seconds of a transaction, except with pymongo")
     options = parser.parse_args()
-    options.source = [source.resolve() for source in options.source or [_ROOT]]
-    if not all((source / "zkv").is_dir() for source in options.source):
-        parser.error("each --source must have the folder zkv")
-    if len({source.name for source in options.source}) < len(options.source):
-        parser.error("the folders of --source must have different names")
+    options.source = checked_sources(parser, options.source)
     return options
 
 
-def _start(stack: ExitStack, options: argparse.Namespace) -> tuple[dict[str, _Agent], dict[str, tuple[str, _Agent]]]:
+def _start(stack: ExitStack, options: argparse.Namespace) -> tuple[dict[str, Agent], dict[str, tuple[str, Agent]]]:
     """Return the agents by name, and the driver and the agent of each side of the comparison."""
     agents, sides = {}, {}
     for driver in options.stores:
         store = _SERVERS.get(driver, driver)
-        sources = options.source if store == "zkv" else [_ROOT]
+        sources = options.source if store == "zkv" else [ROOT]
         for source in sources:
             suffix = f"@{source.name}" if len(sources) > 1 else ""
             if store + suffix not in agents:
-                agents[store + suffix] = agent = _Agent(stack, source)
+                agents[store + suffix] = agent = Agent(stack, "tools.application.oltp.agent", source)
                 agent.ask(store, options.loads, max(options.clients), options.shrink, options.timeout)
             sides[driver + suffix] = driver, agents[store + suffix]
     return agents, sides

@@ -100,4 +100,5 @@ def trips(count: int) -> list[Trip]:
 
 
 def _line(draw: Random) -> Line:
-    return Line(text=draw.randbytes(20).hex(), count=draw.randint(1, 9), price=Decimal(draw.randrange(100, 99_999)) / 100)
+    text, count = draw.randbytes(20).hex(), draw.randint(1, 9)
+    return Line(text=text, count=count, price=Decimal(draw.randrange(100, 99_999)) / 100)

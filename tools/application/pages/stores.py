@@ -22,7 +22,8 @@ from zkv.testing import Cluster
 Pages = dict[str, Callable[[], Any]]
 _WRITTEN: Final = 1_000  # invoices of the pages `insert` and `check`
 _TABLE: Final = """CREATE TABLE invoice (
-    id uuid PRIMARY KEY, account int, customer int, state text, made timestamptz, total numeric, lines jsonb, note text)"""
+    id uuid PRIMARY KEY, account int, customer int, state text, made timestamptz, total numeric,
+    lines jsonb, note text)"""
 
 
 def on_zkv(stack: ExitStack, stored: list[Invoice]) -> Pages:

@@ -1,7 +1,7 @@
 """Documents for asyncio: `await client.documents("shop").users.insert_one({"name": "ada"})`. See `documents`."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterator, Sequence
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
@@ -241,6 +241,9 @@ class AsyncDocumentCursor:
     def __await__(self) -> Generator[Any, None, Self]:
         yield from _run(self._scope, self._reader.open()).__await__()
         return self
+
+    def _buffered(self) -> Iterator[Document]:
+        return iter(self._reader.take, None)
 
     def __aiter__(self) -> AsyncIterator[Document]:
         return self

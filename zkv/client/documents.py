@@ -426,6 +426,9 @@ class DocumentCursor:
         """End the iteration, and drop the results that were not returned yet. No stored document is changed."""
         self._reader.close()
 
+    def _buffered(self) -> Iterator[Document]:
+        return iter(self._reader.take, None)
+
     def __iter__(self) -> Iterator[Document]:
         return self
 

@@ -95,7 +95,10 @@ class AsyncFoundModels(QueryBuilder, Generic[M]):
         self._mapping = declared.mapping
 
     async def to_list(self) -> list[M]:
-        return [model async for model in self]
+        found: list[M] = []
+        async for first in self:
+            found += [first, *map(self._mapping.read, self._documents._buffered())]
+        return found
 
     async def explain(self) -> dict[str, Any]:
         return await self._documents.explain()

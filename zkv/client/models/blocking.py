@@ -84,7 +84,10 @@ class FoundModels(QueryBuilder, Generic[M]):
 
     def to_list(self) -> list[M]:
         """Return all models that were not returned yet."""
-        return list(self)
+        found: list[M] = []
+        for first in self:
+            found += [first, *map(self._mapping.read, self._documents._buffered())]
+        return found
 
     def explain(self) -> dict[str, Any]:
         """Explain the query as `DocumentCursor.explain` does. The result has the stored names and values."""

@@ -16,7 +16,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.query_execution import Matches
 
 BATCH_BYTES_MAX: Final = 16 * 1024 * 1024
-_DECODED_BYTES_MAX: Final = 256 * 1024  # of the BSON in a batch; decoded documents take several times as much
+_DECODED_BYTES_MAX: Final = 1024 * 1024  # of the BSON in a batch; decoded documents take several times as much
 _NO_PAGE: Final = as_page(())
 
 Projection = Callable[[Mapping[str, Any]], Document]
@@ -51,6 +51,7 @@ class FindCursor:
     def __init__(self, matches: Matches, projection: Projection | None, spec: Mapping[str, Any] | None = None) -> None:
         if spec:
             matches.used_paths = find_paths(spec)
+        matches.is_returned_whole = projection is None
         self._matches = matches
         self._projection = projection
         self._read = _NO_PAGE  # the matches that no batch has had yet

@@ -59,6 +59,7 @@ from zkv.documents.text.search import TextSearch, search_of, with_search
 from zkv.errors import ZkvError
 
 T = TypeVar("T")
+_WHOLE_BYTES_MAX = 1_024  # on average; a batch does not keep the decoded forms of larger documents
 
 
 class Matches:
@@ -78,6 +79,7 @@ class Matches:
 
     plans: Sequence[Plan] = ()
     used_paths: Paths = None  # what the caller will decode of each match, if it says so
+    is_returned_whole = False
     placed: Collection | None = None  # the collection, if it has a placement
     buckets: Sequence[int] = ()  # those of `placed` that can have matches
     _normal_form: Mapping[str, Any] | None = None  # of the filter, if it can differ
@@ -582,8 +584,13 @@ class Matches:
             only = found[0]
             return [only] if filter.matches(only.seen_by(filter)) else []
         paths = filter_paths(self._query.filter) if found else None
-        if self.used_paths is not None and self.plan is not None and self.plan.is_exact:  # nearly all will match
-            paths = united((paths, self.used_paths))
+        if self.plan is not None and self.plan.is_exact:  # nearly all will match
+            if self.used_paths is not None:
+                paths = united((paths, self.used_paths))
+            elif self.is_returned_whole and self._query.form is not None and not self._query.skip:
+                found = as_page(found)
+                if sum(map(len, found.contents)) <= _WHOLE_BYTES_MAX * len(found):
+                    paths = None  # the caller makes a model of each, from what the filter has decoded
         return matching(found, filter, paths)
 
     def _matching_ids(self, found: Sequence[Stored]) -> Sequence[Stored]:

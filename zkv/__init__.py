@@ -66,8 +66,8 @@ if TYPE_CHECKING:
     from zkv.client.locks import Lock
     from zkv.client.memoized import AsyncMemoized, Memoized, MemoizedTransaction
     from zkv.client.migrations.report import MigrationFinding, MigrationReport
-    from zkv.client.models.aio import AsyncFoundModels, AsyncTypedCollection
-    from zkv.client.models.blocking import FoundModels, TypedCollection
+    from zkv.client.models.aio import AsyncFoundModels, AsyncPipelineResults, AsyncTypedCollection
+    from zkv.client.models.blocking import FoundModels, PipelineResults, TypedCollection
     from zkv.client.models.indexes import Index
     from zkv.client.pipeline import Pipeline
     from zkv.client.queues import Job, Queue, QueueTransaction
@@ -123,6 +123,7 @@ __all__ = [
     "AsyncLease",
     "AsyncLock",
     "AsyncMemoized",
+    "AsyncPipelineResults",
     "AsyncQueue",
     "AsyncQueueTransaction",
     "AsyncScanIterator",
@@ -181,6 +182,7 @@ __all__ = [
     "OutOfDiskSpace",
     "Overloaded",
     "Pipeline",
+    "PipelineResults",
     "Postpone",
     "ProtocolError",
     "Queue",
@@ -248,8 +250,8 @@ _NAMES: Final = {
     "zkv.client.locks": ("Lock",),
     "zkv.client.memoized": ("AsyncMemoized", "Memoized", "MemoizedTransaction"),
     "zkv.client.migrations.report": ("MigrationFinding", "MigrationReport"),
-    "zkv.client.models.aio": ("AsyncFoundModels", "AsyncTypedCollection"),
-    "zkv.client.models.blocking": ("FoundModels", "TypedCollection"),
+    "zkv.client.models.aio": ("AsyncFoundModels", "AsyncPipelineResults", "AsyncTypedCollection"),
+    "zkv.client.models.blocking": ("FoundModels", "PipelineResults", "TypedCollection"),
     "zkv.client.models.indexes": ("Index",),
     "zkv.client.pipeline": ("Pipeline",),
     "zkv.client.queues": ("Job", "Queue", "QueueTransaction"),

@@ -13,6 +13,11 @@ class Invoice:
     total: int = 0
 
 
+@dataclass
+class Total:
+    sum: int
+
+
 invoices = zkv.App("billing").collection("invoices", Invoice)
 async_invoices = zkv.AsyncApp("billing").collection("invoices", Invoice)
 PAY = {"$set": {"total": 0}}
@@ -42,6 +47,8 @@ def all_methods(txn: zkv.Transaction) -> None:
     assert_type(invoices.find_one_and_delete({}), Invoice | None)
     assert_type(invoices.count_documents({}), int)
     assert_type(invoices.distinct("total"), list[Any])
+    assert_type(invoices.aggregate([{"$limit": 1}]).to_list(), list[dict[str, Any]])
+    assert_type(next(invoices.within(txn).aggregate([], into=Total)), Total)
     assert_type(invoices.ensure_indexes(), None)
     assert_type(invoices.drop(), None)
 
@@ -61,5 +68,7 @@ async def all_async_methods(txn: zkv.AsyncTransaction) -> None:
     assert_type(await async_invoices.find_one_and_delete({}), Invoice | None)
     assert_type(await async_invoices.count_documents({}), int)
     assert_type(await async_invoices.distinct("total"), list[Any])
+    assert_type(await async_invoices.aggregate([{"$limit": 1}]).to_list(), list[dict[str, Any]])
+    assert_type(await anext(await async_invoices.aggregate([], into=Total)), Total)
     assert_type(await async_invoices.ensure_indexes(), None)
     assert_type(await async_invoices.drop(), None)

@@ -87,6 +87,29 @@ def test_zkv_and_pymongo_find_a_model_by_each_field(cluster: Cluster, app: zkv.A
         app.collection("orders", model, codec_options=CodecOptions())
 
 
+def test_a_pipeline_sees_defaults_and_the_writes_of_its_transaction(app: zkv.App) -> None:
+    users, async_users = app.collection("summed", User), app.aio.collection("summed", User)
+    users.raw.insert_one({"_id": 1, "email": "a"})
+    pipeline = [{"$match": {"credit": {"$gte": 0}}}, {"$sort": {"id": -1}}, {"$limit": 2}]
+
+    def add(txn: zkv.Transaction) -> list[User]:
+        users.within(txn).insert_one(User(2, "b", 5))
+        return users.within(txn).aggregate(pipeline, into=User).to_list()
+
+    async def add_async(txn: zkv.AsyncTransaction) -> list[User]:
+        await async_users.within(txn).insert_one(User(3, "c", 7))
+        return await async_users.within(txn).aggregate(pipeline, into=User).to_list()
+
+    async def main() -> None:
+        async with app.aio.client:
+            assert await app.aio.transact(add_async) == [User(3, "c", 7), User(2, "b", 5)]
+            cursor = await async_users.aggregate([{"$group": {"_id": None, "least": {"$min": "$credit"}}}])
+            assert [one async for one in cursor] == [{"_id": None, "least": 0}]
+
+    assert app.transact(add) == [User(2, "b", 5), User(1, "a", 0)]
+    asyncio.run(main())
+
+
 def test_concurrent_tasks_keep_the_index_and_the_rules_of_the_model(app: zkv.App) -> None:
     users = app.aio.collection("concurrent", User, indexes=UNIQUE)
 

@@ -1,12 +1,12 @@
 """Typed collections of the asyncio client. Their methods are defined in `methods`."""
 
-from collections.abc import AsyncIterator, Callable, Coroutine
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Sequence
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
 
 from zkv.client.async_documents import AsyncCollection, AsyncDocumentCursor, _by_id_first, _run, _within
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.documents import Scope, like, strict
-from zkv.client.models.blocking import FoundModels, TypedCollection
+from zkv.client.models.blocking import FoundModels, PipelineResults, TypedCollection
 from zkv.client.models.indexes import Indexes
 from zkv.client.models.methods import Declaration, ModelMethods, TypedAttributes, require_no_options
 from zkv.client.models.values import Times
@@ -64,11 +64,26 @@ class AsyncTypedCollection(TypedAttributes[AsyncAsk, M]):
 
     @property
     def raw(self) -> AsyncCollection:
-        """This collection with dicts and stored names, for projections, pipelines and migrations."""
+        """This collection with dicts and stored names, for projections, joins and migrations."""
         return AsyncCollection(self._scope._replace(types=self._declared.raw_types), self._declared.namespace)
 
     def within(self, txn: AsyncTransaction) -> "AsyncTypedCollection[M]":
         return AsyncTypedCollection(_within(self._scope, txn), self._declared)
+
+    @overload
+    def aggregate(
+        self, pipeline: Sequence[Spec], *, into: None = None, collation: CollationSpec = None
+    ) -> "AsyncPipelineResults[dict[str, Any]]": ...
+    @overload
+    def aggregate(
+        self, pipeline: Sequence[Spec], *, into: type[T], collation: CollationSpec = None
+    ) -> "AsyncPipelineResults[T]": ...
+    @strict
+    def aggregate(
+        self, pipeline: Sequence[Spec], *, into: type[Any] | None = None, collation: CollationSpec = None
+    ) -> "AsyncPipelineResults[Any]":
+        reader, convert = self._pipeline(pipeline, into, collation)
+        return AsyncPipelineResults(AsyncDocumentCursor(self._scope, reader), convert)
 
     @strict
     def find(
@@ -113,6 +128,35 @@ class AsyncFoundModels(QueryBuilder, Generic[M]):
 
     async def __anext__(self) -> M:
         return self._mapping.read(await anext(self._documents))
+
+
+@twin_of(PipelineResults)
+class AsyncPipelineResults(Generic[T]):
+    """PipelineResults for asyncio. The pipeline begins when the cursor is awaited or iterated."""
+
+    def __init__(self, documents: AsyncDocumentCursor, convert: Callable[[dict[str, Any]], T]) -> None:
+        self._documents, self._convert = documents, convert
+
+    async def to_list(self) -> list[T]:
+        return [result async for result in self]
+
+    async def explain(self) -> dict[str, Any]:
+        return await self._documents.explain()
+
+    async def close(self) -> None:
+        await self._documents.close()
+
+    aclose = close  # for `contextlib.aclosing`
+
+    def __await__(self) -> Generator[Any, None, Self]:
+        yield from self._documents.__await__()
+        return self
+
+    def __aiter__(self) -> AsyncIterator[T]:
+        return self
+
+    async def __anext__(self) -> T:
+        return self._convert(await anext(self._documents))
 
 
 class AsyncCollectionOpener(AsyncCollection):

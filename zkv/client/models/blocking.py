@@ -1,6 +1,6 @@
 """Typed collections of the synchronous client. Their methods are defined in `methods`."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
 from zkv.client.documents import Collection, DocumentCursor, Scope, _by_id_first, _run, _within, like, strict
@@ -51,12 +51,33 @@ class TypedCollection(TypedAttributes[Ask, M]):
 
     @property
     def raw(self) -> Collection:
-        """This collection with dicts and stored names, for projections, pipelines and migrations."""
+        """This collection with dicts and stored names, for projections, joins and migrations."""
         return Collection(self._scope._replace(types=self._declared.raw_types), self._declared.namespace)
 
     def within(self, txn: Transaction) -> "TypedCollection[M]":
         """Return this collection in a transaction: `orders.within(txn).insert_one(order)`."""
         return TypedCollection(_within(self._scope, txn), self._declared)
+
+    @overload
+    def aggregate(
+        self, pipeline: Sequence[Spec], *, into: None = None, collation: CollationSpec = None
+    ) -> "PipelineResults[dict[str, Any]]": ...
+    @overload
+    def aggregate(
+        self, pipeline: Sequence[Spec], *, into: type[T], collation: CollationSpec = None
+    ) -> "PipelineResults[T]": ...
+    @strict
+    def aggregate(
+        self, pipeline: Sequence[Spec], *, into: type[Any] | None = None, collation: CollationSpec = None
+    ) -> "PipelineResults[Any]":
+        """Begin a pipeline with the names and values of the model, and return a cursor over its results.
+
+        They are dicts with Python values, or instances of the model `into`. An unknown field raises CodecError, and so
+        does a stage that writes or that reads another collection.
+        """
+        reader, convert = self._pipeline(pipeline, into, collation)
+        _run(self._scope, reader.open())
+        return PipelineResults(DocumentCursor(self._scope, reader), convert)
 
     @strict
     def find(
@@ -102,6 +123,31 @@ class FoundModels(QueryBuilder, Generic[M]):
 
     def __next__(self) -> M:
         return self._mapping.read(next(self._documents))
+
+
+class PipelineResults(Generic[T]):
+    """The cursor of a typed collection's `aggregate`."""
+
+    def __init__(self, documents: DocumentCursor, convert: Callable[[dict[str, Any]], T]) -> None:
+        self._documents, self._convert = documents, convert
+
+    def to_list(self) -> list[T]:
+        """Return all results that were not returned yet."""
+        return list(self)
+
+    def explain(self) -> dict[str, Any]:
+        """Explain the pipeline as `DocumentCursor.explain` does. The result has the stored names and values."""
+        return self._documents.explain()
+
+    def close(self) -> None:
+        """End the iteration, and drop the results that were not returned yet."""
+        self._documents.close()
+
+    def __iter__(self) -> Iterator[T]:
+        return self
+
+    def __next__(self) -> T:
+        return self._convert(next(self._documents))
 
 
 class CollectionOpener(Collection):

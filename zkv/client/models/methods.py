@@ -13,6 +13,7 @@ from zkv.client.models.form import ModelForm
 from zkv.client.models.index_upkeep import IndexUpkeep
 from zkv.client.models.indexes import DeclaredIndexes, Indexes
 from zkv.client.models.mapping import ModelMapping
+from zkv.client.models.pipeline_results import ModelPipeline
 from zkv.client.models.queries import Translation, equalities
 from zkv.client.models.text_duplicates import BULK_DOCUMENTS, TextDuplicates
 from zkv.client.models.values import Times
@@ -22,6 +23,7 @@ from zkv.documents.meter import each
 from zkv.documents.methods import (
     CollationSpec,
     CollectionMethods,
+    CursorReader,
     DeleteResult,
     InsertManyResult,
     InsertOneResult,
@@ -126,6 +128,13 @@ class TypedAttributes(TakesMigrations[A], Generic[A, M]):
     @property
     def _methods(self) -> "ModelMethods[M]":
         return ModelMethods(self._scope, self._declared)
+
+    def _pipeline(
+        self, pipeline: Sequence[Spec], into: type[Any] | None, collation: CollationSpec
+    ) -> tuple[CursorReader, Callable[[Document], Any]]:
+        """Return the reader of a pipeline's results, and the function that converts each."""
+        typed = ModelPipeline(self._declared.mapping, pipeline, into)
+        return CursorReader(partial(self._methods.aggregate, typed.stages, collation=collation)), typed.read
 
     def _id_read(self, filter: object) -> IdRead | None:
         stored = self._declared.mapping.id_filter(filter) if self._scope.buffer is None else None
@@ -253,6 +262,11 @@ class ModelMethods(Generic[M]):
         query = self._filter({} if filter is None else filter)
         hint = hint if hint is None or isinstance(hint, str) else self._order(hint)
         return (yield from plain.find(query, None, self._order(sort), hint=hint, **options))
+
+    def aggregate(self, stages: Sequence[Spec], **options: Any) -> Steps[Cursor]:
+        """Begin a translated pipeline, and return its cursor."""
+        plain = yield from self._plain()
+        return (yield from plain.aggregate(stages, **options))
 
     def find_one(
         self, filter: Spec | None = None, *, sort: SortSpec | None = None, collation: CollationSpec = None

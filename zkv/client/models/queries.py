@@ -14,7 +14,7 @@ from zkv.documents.store.layout.bson_codec import Document
 _LOGICAL: Final = ("$and", "$or", "$nor")
 _RANGES: Final = ("$lt", "$lte", "$gt", "$gte")
 _PATHS_MAX: Final = 256  # that are cached; the keys of a dict can make any number
-_USE_RAW: Final = "use the collection's `raw`, which has the stored names and values"
+USE_RAW: Final = "use the collection's `raw`, which has the stored names and values"
 
 
 class Translation:
@@ -40,7 +40,7 @@ class Translation:
             is_top = at == 0 and inside is None
             found = (name, id.shape if id else ANY) if is_top and name == "_id" else shape.part(name)
             if found is None:
-                raise Refused(f"{self._mapping.model.__name__} has no field `{path}`", f"correct it, or {_USE_RAW}")
+                raise self.unknown(path)
             names[at], shape = found
             if "." in names[at]:
                 raise Refused(
@@ -54,40 +54,44 @@ class Translation:
             self._mapping.paths[path] = ".".join(names), shape
         return ".".join(names), shape
 
+    def unknown(self, path: str) -> Refused:
+        """Return the error for a path that the documents do not have."""
+        return Refused(f"{self._mapping.model.__name__} has no field `{path}`", f"correct it, or {USE_RAW}")
+
     def order(self, sort: IndexKeys | None, inside: Shape | None = None) -> dict[str, Any]:
         """Translate a sort order or the key of an index."""
         stored: Document = {}
         for path, direction in sort_fields(sort).items():
             is_score = isinstance(direction, Mapping)
-            _add(stored, path if is_score else self.path(path, inside)[0], direction)
+            add_once(stored, path if is_score else self.path(path, inside)[0], direction)
         return stored
 
     def filter(self, filter: Spec, inside: Shape | None = None) -> Document:
         """Translate a filter."""
         stored: Document = {}
-        for name, condition in _items(filter):
+        for name, condition in items_of(filter):
             if name in _LOGICAL:
                 stored[name] = [self.filter(one, inside) for one in condition]
             elif name == "$expr":
                 stored[name] = self._expression(condition)
             elif name == "$jsonSchema":
-                raise Refused("$jsonSchema describes stored documents", _USE_RAW)
+                raise Refused("$jsonSchema describes stored documents", USE_RAW)
             elif name.startswith("$"):
                 stored[name] = condition
             else:
                 path, shape = self.path(name, inside)
-                _add(stored, path, self._condition(condition, shape, name))
+                add_once(stored, path, self._condition(condition, shape, name))
         return stored
 
     def update(self, update: Spec, upserted: Document | None) -> Document:
         """Translate an update. `upserted` is the translated filter of an upsert, which also stores the defaults."""
         if not isinstance(update, Mapping) or not update or not all(name.startswith("$") for name in update):
-            raise Refused("an update must be a dict of $ operators", f"use replace_one; for a pipeline, {_USE_RAW}")
+            raise Refused("an update must be a dict of $ operators", f"use replace_one; for a pipeline, {USE_RAW}")
         stored: Document = {operator: {} for operator in update}
         for operator, changes in update.items():
-            for name, value in _items(changes):
+            for name, value in items_of(changes):
                 path, shape = self.path(name)
-                _add(stored[operator], path, self._change(operator, value, shape, name))
+                add_once(stored[operator], path, self._change(operator, value, shape, name))
         if upserted is not None:
             paths = [*equalities(upserted), *(path for changes in stored.values() for path in changes)]
             paths += stored.get("$rename", {}).values()
@@ -97,7 +101,7 @@ class Translation:
 
     def array_filters(self, filters: Sequence[Spec]) -> list[Document]:
         """Translate the conditions for `$[name]`, after the update that has these names."""
-        return [dict(self._array_condition(*one) for one in _items(filter)) for filter in filters]
+        return [dict(self._array_condition(*one) for one in items_of(filter)) for filter in filters]
 
     def _array_condition(self, name: str, condition: Any) -> tuple[str, Any]:
         if name in _LOGICAL:
@@ -132,7 +136,7 @@ class Translation:
             else:
                 translated = {operator: self._operand(operator, operand, shape, place)}
             for name, value in translated.items():
-                _add(stored, name, value)
+                add_once(stored, name, value)
         return stored
 
     def _operand(self, operator: str, operand: Any, shape: Shape, place: str) -> Any:
@@ -192,7 +196,7 @@ class Translation:
     def _expression(self, expression: Any) -> Any:
         if type(expression) is str and expression.startswith("$$"):
             if "." in expression:
-                raise Refused(f"the fields of the variable in `{expression}` are unknown", _USE_RAW)
+                raise Refused(f"the fields of the variable in `{expression}` are unknown", USE_RAW)
             return expression
         if type(expression) is str and expression.startswith("$"):
             return "$" + self.path(expression[1:])[0]
@@ -203,13 +207,15 @@ class Translation:
         return self._values.store(expression, ANY, "$expr")
 
 
-def _items(given: object) -> list[tuple[str, Any]]:
+def items_of(given: object) -> list[tuple[str, Any]]:
+    """List the entries of an argument that must be a dict."""
     if not isinstance(given, Mapping):
         raise Refused(f"expected a dict, got {type(given).__name__}", 'name the field, as in {"id": value}')
     return list(given.items())
 
 
-def _add(stored: Document, name: str, value: Any) -> None:
+def add_once(stored: Document, name: str, value: Any) -> None:
+    """Add an entry, unless two given names have led to this stored one."""
     if name in stored:
         raise Refused(f"two of its keys refer to the field `{name}`", "name it once, or join conditions with $and")
     stored[name] = value

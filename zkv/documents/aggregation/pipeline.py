@@ -85,10 +85,13 @@ def compile_pipeline(
     let: Mapping[str, Any] | None = None,
     variables: Variables | None = None,
     is_ordered: IsOrdered | None = None,
+    *,
+    takes_expr: bool = False,
 ) -> Pipeline:
     """Compile a pipeline. `let` defines variables by expressions, which can use `variables`.
 
-    `is_ordered` tells which sorts an index serves. A wrong answer only costs time.
+    `is_ordered` tells which sorts an index serves. A wrong answer only costs time. See `leading_find` for
+    `takes_expr`.
     """
     check_depth(stages)
     parsed = _parse(stages)
@@ -102,7 +105,9 @@ def compile_pipeline(
         output = compile_output(*last[0], scope.names)
     parsed = reordered(parsed, constants, is_ordered if source is None else None)
     scope = scope._replace(is_checked=True)
-    pushed, rest = leading_find(parsed, constants) if source is None else (Find({}, {}, 0, 0), parsed)
+    pushed, rest = Find({}, {}, 0, 0), parsed
+    if source is None:
+        pushed, rest = leading_find(parsed, constants, takes_expr=takes_expr)
     if parsed and parsed[0][0] == geo_near.GEO_NEAR:
         pushed = geo_near.leading_near(parsed, scope, {**(variables or {}), **constants})
     counting = counting_stage(*rest[0]) if rest else None

@@ -13,11 +13,12 @@ from zkv.documents.scalars import numbers
 from zkv.documents.scalars.numbers import Number, is_number
 
 
-def leading_find(stages: ParsedStages, variables: Variables) -> tuple[Find, ParsedStages]:
+def leading_find(stages: ParsedStages, variables: Variables, *, takes_expr: bool = False) -> tuple[Find, ParsedStages]:
     """Return a query that replaces the first stages of a pipeline, and the stages that must still run.
 
     The query takes over leading `$match`, `$sort`, `$skip` and `$limit` stages, as far as one query can express their
-    order. If it can test only a part of a `$match`, that stage and the later ones must still run.
+    order. If it can test only a part of a `$match`, that stage and the later ones must still run. With
+    `takes_expr`, the query has the variables, and tests any `$expr` too.
     """
     filters: list[Mapping[str, Any]] = []
     sort: Mapping[str, Any] = {}
@@ -26,8 +27,8 @@ def leading_find(stages: ParsedStages, variables: Variables) -> tuple[Find, Pars
     for name, spec in stages:
         if name == "$match" and not skip and not limit:
             part, is_equivalent = query_part(spec, variables)
-            filters.append(part)
-            is_whole = is_whole and is_equivalent
+            filters.append(spec if takes_expr and not is_equivalent else part)
+            is_whole = is_whole and (is_equivalent or takes_expr)
         elif not is_whole:
             break
         elif name == "$sort" and not sort and not skip and not limit:

@@ -26,6 +26,7 @@ from zkv.documents.store.operations.statistics_stages import scaled, stage_scale
 from zkv.documents.store.planning.distinct_plans import array_guards, jumps_far
 from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.reading.cursors import Cursor, ResultCursor
+from zkv.documents.store.reading.form_matches import matches_of
 from zkv.documents.store.reading.pipeline_cursor import PipelineCursor, PipelineRun, all_results
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.bare_ids import ID_PROJECTION
@@ -48,12 +49,14 @@ def aggregate(
     """
     environment = state.environment()
     stages = yield from Foreign(state, namespace.database).with_location_key(namespace.collection, stages)
-    pipeline = compile_pipeline(
-        stages, let, variables_of(environment), None if hint else partial(_is_ordered, state, namespace)
-    )
+    is_ordered = None if hint else partial(_is_ordered, state, namespace)
+    has_form = state.form is not None  # then only the query can tell what is stored from what the caller sees
+    pipeline = compile_pipeline(stages, let, variables_of(environment), is_ordered, takes_expr=has_form)
     sample = parse_sample(stages[0]["$sample"]) if stages and "$sample" in stages[0] and not hint else 0
     only_ids = pipeline.counting is None and _needs_only_ids(pipeline)
     query = Query(*pipeline.pushed, hint=hint, collation=state.collation, sample=sample, needs_only_ids=only_ids)
+    if has_form:
+        query = query._replace(variables=variables_of(environment, pipeline.constants))
     require_rights(state, namespace, pipeline)
     foreign = Foreign(state, namespace.database)
     start = partial(pipeline.run, foreign=foreign, environment=environment, disk=state.disk)
@@ -73,7 +76,7 @@ def aggregate(
         found = yield from count(state, namespace, query._replace(sort={}))
         run = PipelineRun(None, lambda _: pipeline.run_count(found, foreign, environment, state.disk))
     else:
-        run = PipelineRun(Matches(state, namespace, query), start, pipeline.stages.parsed)
+        run = PipelineRun(matches_of(state, namespace, query), start, pipeline.stages.parsed)
     if pipeline.output is None:
         return PipelineCursor(run)
     results = yield from all_results(run, state.required_disk)

@@ -8,7 +8,7 @@ from zkv.core.client.scan import ScanPage
 from zkv.documents.collation import SIMPLE
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
-from zkv.documents.query.used_paths import sort_paths
+from zkv.documents.query.used_paths import Paths, sort_paths
 from zkv.documents.store.catalogue.forms import Cause, Deviation, Form, WantedGuard, encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
@@ -72,8 +72,18 @@ class FormMatches(Matches):
         lens, documents = self._form.lens(frozenset((path,)), False), list(exact_page(page))
         return documents if lens.passes(documents) else list(map(lens.shown, each(documents)))
 
+    def in_form(self, page: Sequence[Stored], documents: Iterable[Document], paths: Paths) -> Iterable[Document]:
+        """Return the `documents` if all are in the caller's form at the paths. The model reads any other one whole."""
+        lens, decoded = self._form.lens(paths, False), list(documents)
+        if lens.passes(decoded):
+            return decoded
+        pairs = zip(each(decoded), page, strict=True)
+        return (one if lens.passes((one,)) else lens.shown(stored.exact) for one, stored in pairs)
+
     def guard(self, opened: OpenCollection) -> Guarded | None:
-        """Return the function that adds the guards of the current plan to a read."""
+        """Return the function that adds the guards of the current plan to a read. A sample needs none."""
+        if self._query.sample:
+            return None
 
         def guarded(steps: "Steps[T]", is_checked: "Callable[[], bool]") -> "Steps[T]":
             steps = self._guarded(opened.collection, [self._risks[id(self.plan)]], steps, is_checked)
@@ -124,9 +134,11 @@ class FormMatches(Matches):
     def _assessed(self, collection: Collection, plan: Plan, spec: Mapping[str, Any], known: list[Deviation]) -> Plan:
         """Note the risks of a plan, and return it as it can run with the `known` deviations."""
         query = self._query
-        ordered = (
-            list(query.sort) if plan.is_sorted else [str(query.distinct)] if query.distinct and plan.reader else []
-        )
+        ordered = list(query.sort) if plan.is_sorted else []
+        if (wanted := query.distinct) and plan.reader:
+            ordered += [wanted] if isinstance(wanted, str) else [*wanted.paths, *dict(wanted.order)]
+        if query.needs_only_ids:  # the model needs the whole document to read an id in another form
+            ordered.append("_id")
         risks = Risks(self._form, collection, plan, spec, ordered, query.collation)
         if (
             risks.guards

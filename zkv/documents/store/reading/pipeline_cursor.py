@@ -95,7 +95,8 @@ def _documents(matches: Matches, stages: ParsedStages) -> Iterator[Item]:
         paths, decoded = pipeline_fields(stages), exact_fields
     matches.used_paths = paths
     while not matches.is_finished:
-        yield from decoded((yield from waiting(matches.next_page(), is_of_source=True)), paths)
+        page = yield from waiting(matches.next_page(), is_of_source=True)
+        yield from matches.in_form(page, decoded(page, paths), paths)
 
 
 class PipelineCursor:

@@ -186,6 +186,10 @@ class Matches:
         """Return the documents of a page, for a caller that wants their values at this path."""
         return list(exact_fields(page, frozenset((path,))))
 
+    def in_form(self, page: Sequence[Stored], documents: Iterable[Document], paths: Paths) -> Iterable[Document]:
+        """Return the `documents` of a page, which are decoded at these paths, as the caller sees them there."""
+        return documents
+
     def plan_ahead(self, collection: Collection) -> Sequence[Plan]:
         """Return `plans_for`, and keep them for a read that finds the same state of the collection."""
         self.plans, self._planned_for = self.plans_for(collection), collection

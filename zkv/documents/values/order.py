@@ -184,6 +184,10 @@ class _OrderedDecimal(Decimal):
     __gt__ = _with_doubles(Decimal.__gt__)
     __ge__ = _with_doubles(Decimal.__ge__)
 
+    def __neg__(self) -> Decimal:
+        """Negate it for a descending sort. The minus of Decimal would round to the precision of the context."""
+        return _OrderedDecimal(self.copy_negate())
+
 
 def _of_container(value: Any) -> SortKey:
     """Return the sort key of an object or array.

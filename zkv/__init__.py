@@ -97,8 +97,9 @@ if TYPE_CHECKING:
     from zkv.core.client.transactions.snapshot_requests import SnapshotEntry
     from zkv.core.client.transactions.transaction import Appended
     from zkv.core.shardmap.messages import MapSnapshot
-    from zkv.documents.errors import DocumentError, UnsupportedArgument
+    from zkv.documents.errors import DocumentError, InvalidPageToken, UnsupportedArgument
     from zkv.documents.methods import DeleteResult, InsertManyResult, InsertOneResult, UpdateResult
+    from zkv.documents.store.reading.paging import Page
     from zkv.testing.local_node import LocalClient, start_local
 
 __version__ = "0.8.0"
@@ -160,6 +161,7 @@ __all__ = [
     "Index",
     "InsertManyResult",
     "InsertOneResult",
+    "InvalidPageToken",
     "InvalidRequest",
     "Job",
     "JobFailed",
@@ -181,6 +183,7 @@ __all__ = [
     "NotPossible",
     "OutOfDiskSpace",
     "Overloaded",
+    "Page",
     "Pipeline",
     "PipelineResults",
     "Postpone",
@@ -279,8 +282,9 @@ _NAMES: Final = {
     "zkv.core.client.transactions.snapshot_requests": ("SnapshotEntry",),
     "zkv.core.client.transactions.transaction": ("Appended",),
     "zkv.core.shardmap.messages": ("MapSnapshot",),
-    "zkv.documents.errors": ("DocumentError", "UnsupportedArgument"),
+    "zkv.documents.errors": ("DocumentError", "InvalidPageToken", "UnsupportedArgument"),
     "zkv.documents.methods": ("DeleteResult", "InsertManyResult", "InsertOneResult", "UpdateResult"),
+    "zkv.documents.store.reading.paging": ("Page",),
     "zkv.testing.local_node": ("LocalClient", "start_local"),
 }
 _LAZY: Final = {name: (module, name) for module, names in _NAMES.items() for name in names}

@@ -5,6 +5,7 @@ import warnings
 from array import array
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 from uuid import uuid4
@@ -199,6 +200,20 @@ def test_queries_take_a_collation(client: Any, key: str) -> None:
     expected = [{"_id": "adam"}, {"_id": "Zoe"}]
     assert users.find(sort="_id", collation=english).to_list() == expected
     assert users.aggregate([{"$sort": {"_id": 1}}], collation=english).to_list() == expected
+
+
+def test_cursors_return_pages(client: Any, key: str) -> None:
+    @dataclass
+    class Note:
+        id: int
+
+    notes = client.documents(key).collection("notes", Note)
+    notes.insert_many(map(Note, range(3)))
+    first = notes.find().sort("id", -1).page(2)
+    assert first.items == [Note(2), Note(1)]
+    assert notes.raw.find().sort("_id", -1).page(2, after=first.next) == zkv.Page([{"_id": 0}], None)
+    inside = client.documents(key).transact(lambda shop: shop.notes.find().sort("_id", -1).page(2, after=first.next))
+    assert inside.items == [{"_id": 0}]
 
 
 def test_argument_of_pymongo_is_refused_by_name(client: Any, key: str) -> None:

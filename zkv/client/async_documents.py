@@ -36,6 +36,7 @@ from zkv.documents.methods import (
 )
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import TOGETHER_BYTES
+from zkv.documents.store.reading.paging import Page
 from zkv.errors import AccessDeniedError, ZkvError
 
 if TYPE_CHECKING:
@@ -263,3 +264,8 @@ class AsyncFoundDocuments(QueryBuilder, AsyncDocumentCursor):
     def __init__(self, scope: Scope[AsyncAsk], methods: CollectionMethods, *query: Any, **options: Any) -> None:
         QueryBuilder.__init__(self, methods.find, query, options)
         AsyncDocumentCursor.__init__(self, scope, CursorReader(self._query.begin, scope.types))
+        self._methods = methods
+
+    async def page(self, size: int, *, after: str | None = None) -> Page[Document]:
+        """Return one page and the token for the next, as `FoundDocuments.page` does."""
+        return await _run(self._scope, self._query.page(self._methods.page, size, after))

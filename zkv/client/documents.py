@@ -43,6 +43,7 @@ from zkv.documents.store.layout.bson_codec import Document as Document
 from zkv.documents.store.layout.bson_codec import decode
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.reading.id_cursor import IdRead
+from zkv.documents.store.reading.paging import Page
 from zkv.errors import AccessDeniedError, InvalidRequest, ZkvError
 from zkv.net import machine
 
@@ -447,3 +448,11 @@ class FoundDocuments(QueryBuilder, DocumentCursor):
     def __init__(self, scope: Scope[Ask], methods: CollectionMethods, *query: Any, **options: Any) -> None:
         QueryBuilder.__init__(self, methods.find, query, options)
         DocumentCursor.__init__(self, scope, CursorReader(self._query.begin, scope.types))
+        self._methods = methods
+
+    def page(self, size: int, *, after: str | None = None) -> Page[Document]:
+        """Return up to `size` results, and the token for the next page. `after` is that of the previous one, or None.
+
+        Raises InvalidPageToken if the token is damaged, or is that of another query. The cursor keeps its place.
+        """
+        return _run(self._scope, self._query.page(self._methods.page, size, after))

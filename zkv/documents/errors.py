@@ -134,6 +134,12 @@ class UnsupportedArgument(DocumentError, TypeError):
         super().__init__(what, Code.InvalidOptions)
 
 
+class InvalidPageToken(DocumentError):
+    """The token that `page` got as `after` is damaged, or belongs to another query."""
+
+    advice = "pass the `next` of a page of the same query, or None for the first page"
+
+
 class DocumentTooLarge(DocumentError, TooLarge):
     """A document, write or transaction exceeds a limit. The code is BSONObjectTooLarge or TransactionTooLarge."""
 

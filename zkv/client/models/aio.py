@@ -16,6 +16,7 @@ from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.steps import Steps
 from zkv.documents.methods import CollationSpec, CursorReader, QueryBuilder, SortSpec, Spec
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.reading.paging import Page
 
 M = TypeVar("M")
 P = ParamSpec("P")
@@ -105,7 +106,8 @@ class AsyncFoundModels(QueryBuilder, Generic[M]):
     """FoundModels for asyncio."""
 
     def __init__(self, scope: Scope[AsyncAsk], declared: Declaration[M], filter: Spec | None, **options: Any) -> None:
-        super().__init__(ModelMethods(scope, declared).find, [filter], options)
+        self._methods = ModelMethods(scope, declared)
+        super().__init__(self._methods.find, [filter], options)
         self._documents = AsyncDocumentCursor(scope, CursorReader(self._query.begin))
         self._mapping = declared.mapping
 
@@ -114,6 +116,9 @@ class AsyncFoundModels(QueryBuilder, Generic[M]):
         async for first in self:
             found += [first, *map(self._mapping.read, self._documents._buffered())]
         return found
+
+    async def page(self, size: int, *, after: str | None = None) -> Page[M]:
+        return await _run(self._documents._scope, self._query.page(self._methods.page, size, after))
 
     async def explain(self) -> dict[str, Any]:
         return await self._documents.explain()

@@ -12,6 +12,7 @@ from zkv.client.transaction import Transaction
 from zkv.core.client.steps import Steps
 from zkv.documents.methods import CollationSpec, CursorReader, QueryBuilder, SortSpec, Spec
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.reading.paging import Page
 
 M = TypeVar("M")
 P = ParamSpec("P")
@@ -99,7 +100,8 @@ class FoundModels(QueryBuilder, Generic[M]):
     """The cursor of a typed collection. Its options, such as `sort`, can be set until the first model is read."""
 
     def __init__(self, scope: Scope[Ask], declared: Declaration[M], filter: Spec | None, **options: Any) -> None:
-        super().__init__(ModelMethods(scope, declared).find, [filter], options)
+        self._methods = ModelMethods(scope, declared)
+        super().__init__(self._methods.find, [filter], options)
         self._documents = DocumentCursor(scope, CursorReader(self._query.begin))
         self._mapping = declared.mapping
 
@@ -109,6 +111,10 @@ class FoundModels(QueryBuilder, Generic[M]):
         for first in self:
             found += [first, *map(self._mapping.read, self._documents._buffered())]
         return found
+
+    def page(self, size: int, *, after: str | None = None) -> Page[M]:
+        """Return one page of models and the token for the next, as `FoundDocuments.page` does."""
+        return _run(self._documents._scope, self._query.page(self._methods.page, size, after))
 
     def explain(self) -> dict[str, Any]:
         """Explain the query as `DocumentCursor.explain` does. The result has the stored names and values."""

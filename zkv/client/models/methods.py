@@ -39,6 +39,7 @@ from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.reading.id_cursor import IdRead
+from zkv.documents.store.reading.paging import Page
 from zkv.documents.store.reading.unchecked_requests import outside_transaction
 from zkv.errors import InvalidRequest
 
@@ -260,8 +261,16 @@ class ModelMethods(Generic[M]):
         """Begin a query, and return its cursor."""
         plain = yield from self._plain(has_hint=hint is not None)
         query = self._filter({} if filter is None else filter)
-        hint = hint if hint is None or isinstance(hint, str) else self._order(hint)
-        return (yield from plain.find(query, None, self._order(sort), hint=hint, **options))
+        return (yield from plain.find(query, None, self._order(sort), hint=self._hint(hint), **options))
+
+    def page(
+        self, filter: Spec | None, sort: SortSpec | None, hint: str | Spec | None, **options: Any
+    ) -> Steps[Page[M]]:
+        """Return one page of a query."""
+        plain = yield from self._plain()
+        query = self._filter({} if filter is None else filter)
+        page = yield from plain.page(query, None, sort=self._order(sort), hint=self._hint(hint), **options)
+        return Page([self._mapping.read(one) for one in each(page.items)], page.next)
 
     def aggregate(self, stages: Sequence[Spec], **options: Any) -> Steps[Cursor]:
         """Begin a translated pipeline, and return its cursor."""
@@ -369,6 +378,9 @@ class ModelMethods(Generic[M]):
         if sort is None:
             return {}
         return self._mapping.attempt("the order is invalid", Translation(self._mapping).order, sort)
+
+    def _hint(self, hint: str | Spec | None) -> str | Spec | None:
+        return hint if hint is None or isinstance(hint, str) else self._order(hint)
 
     def _changes(self, update: Spec, upserted: Document | None, conditions: Sequence[Spec]) -> tuple[Document, Any]:
         """Translate an update and the conditions for its `$[name]`."""

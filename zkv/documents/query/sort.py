@@ -1,7 +1,8 @@
 """Sort orders: by which key a query sorts the documents that it found."""
 
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Final
 
 from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
@@ -14,6 +15,9 @@ from zkv.documents.values.order import NAN, NUMBER, SortKey
 
 Key = Callable[[Mapping[str, Any]], Any]
 Direction = Callable[[SortKey], tuple[float, Any]]
+# The last field in the sort of a page: the stored `_id` by its bytes, whatever the collation or the caller's form is.
+# Equal entries of an index have that order. No field of BSON can have this name.
+TIES: Final = "\0_id"
 
 
 class _Descending:
@@ -74,6 +78,18 @@ def compile_sort(spec: Mapping[str, Any]) -> Key:
         return tuple(found)
 
     return key
+
+
+def sort_values(spec: Mapping[str, Any], document: Mapping[str, Any]) -> tuple[Any, ...]:
+    """Return the value by which each field of a valid sort places the document. MISSING stands for an empty array."""
+    return min(each(index_entries(document, list(spec))), key=partial(key_of_values, spec))
+
+
+def key_of_values(spec: Mapping[str, Any], values: Sequence[Any]) -> tuple[Any, ...]:
+    """Return the key that `compile_sort` gives to a document with these `sort_values`."""
+    directions = [_reversed if direction == -1 else _unchanged for direction in spec.values()]
+    keys = tuple(directed(sort_key(value)) for directed, value in zip(directions, values, strict=True))
+    return keys[0] if len(spec) == 1 and "." not in next(iter(spec)) else keys
 
 
 def _single_field(name: str, directed: Direction) -> Key:

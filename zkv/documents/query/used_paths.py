@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from zkv.documents.expressions.compiler import OPERATORS
 from zkv.documents.meter import each
+from zkv.documents.query.sort import TIES
 
 Paths = frozenset[str] | None  # None: the whole document
 
@@ -53,7 +54,7 @@ def is_random(spec: object) -> bool:
 def sort_paths(spec: Mapping[str, Any]) -> Paths:
     """Return the paths by which an order sorts, or None if it uses `$natural` or `$meta`."""
     is_plain = not any(path.startswith("$") or isinstance(direction, Mapping) for path, direction in spec.items())
-    return frozenset(spec) if is_plain else None
+    return frozenset(["_id" if path == TIES else path for path in spec]) if is_plain else None
 
 
 def expression_paths(spec: Any) -> Paths:

@@ -13,6 +13,7 @@ from zkv.documents.query import Interval, intervals
 from zkv.documents.query.conditions import conditions_in_all, is_operators
 from zkv.documents.query.filter import PLAIN_TYPES
 from zkv.documents.query.normal_form import conjuncts
+from zkv.documents.query.sort import TIES
 from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.catalogue.index_library_versions import is_readable
 from zkv.documents.store.indexes.companions import companions_of, without_hidden
@@ -181,7 +182,7 @@ def _choices(
         is_alone = len(spec) == 1
         return [_Choice(_OF_IDS, Plan(ids=(encoded,), is_sorted=True, is_exact=is_alone, needs_filter=not is_alone))]
     ranges = intervals(by_bytes, has_arrays=False)
-    by_id = _by_id(ranges.get("_id"), sort if collation is None else {}, has_filter=bool(spec))
+    by_id = _by_id(ranges.get("_id"), sort if collation is None or list(sort) == [TIES] else {}, has_filter=bool(spec))
     if by_id.ids is not None and len(by_id.ids) <= limits.TRIAL_ROWS:
         return [_Choice(_OF_IDS, by_id)]
     if collation is None and not sort:  # an ordinary index then helps only if the filter limits its first field
@@ -388,8 +389,9 @@ def _by_id(found: Sequence[Interval] | None, sort: Spec, *, has_filter: bool) ->
 
     If each interval is one value, the plan reads just these. Otherwise it scans from the first interval to the last.
     """
-    is_sorted = next(iter(sort), None) == "_id"
-    reverse = is_sorted and sort["_id"] == -1
+    first = next(iter(sort), "")
+    is_sorted = first in ("_id", TIES)
+    reverse = is_sorted and sort[first] == -1
     if found is None or (found and type(found[0].low) is MinKey and type(found[-1].high) is MaxKey):
         return Plan(reverse=reverse, is_sorted=is_sorted, is_exact=not has_filter, needs_filter=has_filter)
     if all(sort_key(one.low) == sort_key(one.high) for one in each(found)):

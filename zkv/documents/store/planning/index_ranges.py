@@ -12,6 +12,7 @@ from zkv.documents.query import Interval, intervals
 from zkv.documents.query.index_ranges import EXCLUDED_MAX, NEGATIONS, is_wide, negated, requires_field
 from zkv.documents.query.intervals import ALL_VALUES, has_value
 from zkv.documents.query.normal_form import conjuncts, normal_form
+from zkv.documents.query.sort import TIES
 from zkv.documents.store.indexes.entries import HASH_BYTES, KEPT_BYTES
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import NOT_NULL, Index
@@ -154,7 +155,13 @@ def order_of(index: Index, sort: Mapping[str, Any], single: set[str]) -> int:
     """
     wanted = [(path, direction) for path, direction in sort.items() if path not in single]
     fields = [(path, -1 if is_descending else 1) for path, is_descending in index.fields if path not in single]
-    if not index.is_unique and index.collation is None:
+    if TIES in sort and index.collation is not None:
+        fields.append((TIES, 1))
+    elif TIES in sort:
+        ties = wanted.pop()[1]
+        wanted += [] if "_id" in sort else [("_id", ties)]
+        fields.append(("_id", 1))  # also in a unique index, because a merge of its scans can have ties
+    elif not index.is_unique and index.collation is None:
         fields.append(("_id", 1))  # equal entries are in the order of the bytes of `_id`
     if not wanted or len(wanted) > len(fields):
         return 0 if wanted or not sort else 1

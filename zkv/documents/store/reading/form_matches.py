@@ -8,6 +8,7 @@ from zkv.core.client.scan import ScanPage
 from zkv.documents.collation import SIMPLE
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
+from zkv.documents.query.sort import TIES
 from zkv.documents.query.used_paths import Paths, sort_paths
 from zkv.documents.store.catalogue.forms import Cause, Deviation, Form, WantedGuard, encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
@@ -361,4 +362,8 @@ class FormMatches(Matches):
         lens, documents = self._form.lens(paths, True), list(decoded_page(page, paths))
         key = self._query._replace(form=None).compile_sort()
         assert key is not None
-        return map(key, each(documents) if lens.passes(documents) else map(lens.as_read, decoded_page(page, None)))
+        if lens.passes(documents):
+            return map(key, each(documents))
+        if self._sort_key is not None and TIES in self._query.sort:  # that key needs the stored `_id` too
+            return map(self._sort_key, decoded_page(page, None))
+        return map(key, map(lens.as_read, decoded_page(page, None)))

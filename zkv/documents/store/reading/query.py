@@ -10,11 +10,14 @@ from zkv.documents.collation.scopes import filter_in, is_ambient, run_in
 from zkv.documents.geo.near import with_near
 from zkv.documents.query import Filter, compile_filter, compile_sort
 from zkv.documents.query.projection import Project, compile_projection
+from zkv.documents.query.sort import TIES, key_of_values, sort_values
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.planning.candidate_plans import is_id_hint, single_id
 from zkv.documents.store.planning.min_max import Hint
+from zkv.documents.store.planning.page_starts import Position
 from zkv.documents.text.scores import scored_projection, scored_sort, uses_score
+from zkv.documents.values import encode_key
 
 SortKey = Callable[[Mapping[str, Any]], Any]
 
@@ -30,6 +33,7 @@ class Query(NamedTuple):
       any suffice that include the first of each group.
     - `needs_only_ids`: the matches may lack their other fields.
     - `form`: the filter and the sort see the documents in it.
+    - `after`: only the matches after this position count. The sort then ends with TIES.
     """
 
     filter: Mapping[str, Any] = {}
@@ -43,12 +47,18 @@ class Query(NamedTuple):
     distinct: str | Firsts = ""
     needs_only_ids: bool = False
     form: Form | None = None
+    after: Position | None = None
 
     @property
     def only_id(self) -> bytes | None:
         """The encoded `_id` if the query needs no plan because it reads only that document, and otherwise None."""
         is_direct = self.collation is None and (not self.hint or is_id_hint(self.hint))
         return single_id(self.filter) if is_direct else None
+
+    @property
+    def given_sort(self) -> Mapping[str, Any]:
+        """The sort without TIES."""
+        return {path: direction for path, direction in self.sort.items() if path != TIES}
 
     def compile_filter(self) -> Filter:
         """Compile the filter with the query's variables and collation. Raises DocumentError if it is invalid."""
@@ -71,10 +81,30 @@ class Query(NamedTuple):
         """Compile the sort to a key function, or return None if there is no sort. Raises DocumentError."""
         if not self.sort:
             return None
+        if TIES in self.sort:
+            return partial(_key_with_id, self._replace(sort=self.given_sort).compile_sort(), self.sort[TIES] == -1)
         key = scored_sort(self.sort, self.filter, compile_sort) if uses_score(self.sort) else compile_sort(self.sort)
         if self.form is not None:
             key = partial(_key_in_form, self.form, frozenset(self.sort), key)
         return key if self.collation is None and not is_ambient() else partial(run_in, self.collation, key)
+
+    def position_of(self, document: Mapping[str, Any]) -> Position:
+        """Return the position of a stored document in a sort that ends with TIES."""
+        sort = self.given_sort
+        find_values = partial(run_in, self.collation, sort_values, sort)
+        if self.form is not None:
+            find_values = partial(_key_in_form, self.form, frozenset(sort), find_values)
+        return dict(zip(self.sort, [*find_values(document), document["_id"]], strict=True))
+
+    def key_at(self, position: Position) -> Any:
+        """Return the key that `compile_sort` gives to a document at this position."""
+        sort = self.given_sort
+        key = run_in(self.collation, key_of_values, sort, [position[path] for path in sort])
+        return key, encode_key(position[TIES], descending=self.sort[TIES] == -1)
+
+
+def _key_with_id(key: SortKey | None, descending: bool, document: Mapping[str, Any]) -> Any:
+    return () if key is None else key(document), encode_key(document["_id"], descending=descending)
 
 
 def _key_in_form(form: Form, paths: frozenset[str], key: SortKey, document: Mapping[str, Any]) -> Any:

@@ -41,6 +41,15 @@ class KeyRange(NamedTuple):
     low: bytes = b""
     high: bytes = b""
 
+    def has(self, key: bytes) -> bool:
+        """Whether the key lies in the range."""
+        return self.low <= key and (not self.high or key < self.high)
+
+    def within(self, other: "KeyRange") -> "KeyRange | None":
+        """Return the keys that lie in both ranges, or None if there are none."""
+        both = KeyRange(max(self.low, other.low), min(self.high or other.high, other.high or self.high))
+        return both if both.has(both.low) else None
+
 
 class Scan(NamedTuple):
     """The ranges to read in the index `by`, ascending and without overlaps.
@@ -49,6 +58,7 @@ class Scan(NamedTuple):
     - `test`: entries that fail it are left out.
     - `skipped_fields`: the number of leading fields that a sort of the entries ignores.
     - `replaced`: all entries begin with the first bytes, and are merged as if they began with the second.
+    - `window`: only the keys within it are read. Unlike the ranges, it can divide equal entries by their `_id`.
     """
 
     by: Index
@@ -57,6 +67,7 @@ class Scan(NamedTuple):
     test: EntryTest | None = None
     skipped_fields: int = 0
     replaced: tuple[bytes, bytes] | None = None
+    window: KeyRange | None = None
 
     def order_part(self, values: bytes) -> bytes:
         """Return an entry's encoded values without the leading `skipped_fields` and `skipped` bytes, for sorting."""
@@ -182,6 +193,8 @@ class IndexSource:
         self._bucket = bucket
         self._prefix = opened.collection.prefixes[bucket]
         self._ranges = [(scan, one) for scan in scans for one in (scan.ranges[::-1] if reverse else scan.ranges)]
+        if scans and scans[0].window is not None:
+            self._ranges = [(scan, part) for scan, one in self._ranges if (part := one.within(scan.window or one))]
         self._position: bytes | None = None
         self._size = ReadSize()
         self._seen: set[bytes] = set()

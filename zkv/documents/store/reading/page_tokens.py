@@ -1,0 +1,74 @@
+"""The token for the next page of a query: the position of a page's last document, as text for a URL.
+
+A token is not signed, so anyone can make one. That is safe because its values are only ever compared with those of
+the query's matches. None becomes part of a filter. Its checksum tells a damaged token, or that of another query.
+"""
+
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Mapping
+from hashlib import blake2b
+from typing import Any, Final, NamedTuple
+
+from zkv.documents.errors import DocumentError, InvalidPageToken
+from zkv.documents.meter import each
+from zkv.documents.query.sort import TIES
+from zkv.documents.store.layout.bson_codec import decode, encode
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.planning.page_starts import Position
+from zkv.documents.store.reading.query import Query
+from zkv.documents.values import MISSING, encode_key
+
+_CHECKSUM_BYTES: Final = 12
+_UNORDERED: Final = ("$in", "$nin", "$all")  # their values often come from a set, whose order differs by process
+
+
+class PageEnd(NamedTuple):
+    """Where a page has ended. `ties` is the direction of TIES, which all pages of the query keep."""
+
+    ties: int
+    position: Position
+
+
+class PageTokens:
+    """Writes and reads the tokens of one query, whose sort does not have TIES yet."""
+
+    def __init__(self, namespace: Namespace, query: Query) -> None:
+        self._paths = [*query.sort, TIES]
+        conditions = dict(sorted(_comparable(query.filter).items()))
+        self._query = encode_key([str(namespace), conditions, query.sort, repr(query.collation)])
+
+    def write(self, end: PageEnd) -> str:
+        """Return the token for the page after this end."""
+        values = [end.position[path] for path in self._paths]
+        return self._text(encode({"t": end.ties, "v": [[] if one is MISSING else [one] for one in values]}))
+
+    def read(self, token: object) -> PageEnd:
+        """Return the end that `write` was given. Raises InvalidPageToken."""
+        if not isinstance(token, str):
+            raise InvalidPageToken(f"the token of a page must be a str or None, not {type(token).__name__}")
+        try:
+            content = urlsafe_b64decode(token + "==")[_CHECKSUM_BYTES:]
+            fields = decode(content) if self._text(content) == token else {}
+        except (ValueError, DocumentError):
+            fields = {}
+        ties, values = fields.get("t"), fields.get("v")
+        if type(ties) is not int or ties not in (1, -1) or not self._are_values(values):
+            raise InvalidPageToken("the token is damaged, or belongs to another collection, filter, sort or collation")
+        position = {path: one[0] if one else MISSING for path, one in zip(self._paths, fields["v"], strict=True)}
+        return PageEnd(ties, position)
+
+    def _are_values(self, values: object) -> bool:
+        return type(values) is list and len(values) == len(self._paths) and all(type(one) is list for one in values)
+
+    def _text(self, content: bytes) -> str:
+        checksum = blake2b(self._query + content, digest_size=_CHECKSUM_BYTES).digest()
+        return urlsafe_b64encode(checksum + content).decode().rstrip("=")
+
+
+def _comparable(value: Any, name: str = "") -> Any:
+    """Return a filter, or its part with this name, with the lists of `_UNORDERED` in one order."""
+    if isinstance(value, Mapping):
+        return {key: _comparable(one, key) for key, one in value.items()}
+    if not isinstance(value, list | tuple):
+        return value
+    return sorted(map(encode_key, each(value))) if name in _UNORDERED else list(map(_comparable, each(value)))

@@ -350,3 +350,10 @@ def test_a_model_of_a_view_is_not_applied_to_the_source_of_the_view() -> None:
     shop.run(shop.client.create_collection(Namespace("shop", "view"), {"viewOn": sales.name, "pipeline": pipeline}))
     view = database(shop).collection("view", Sale)
     assert [one.total for one in view.find()] == [one["total"] for one in view.aggregate([])] == [0, 5]
+
+
+def test_a_count_on_a_view_that_only_filters_sees_the_defaults() -> None:
+    shop = Shop()
+    options = {"viewOn": holding(Sale, {}, {}, shop=shop).name, "pipeline": [{"$match": {"_id": 0}}]}
+    shop.run(shop.client.create_collection(Namespace("shop", "view"), options))
+    assert database(shop).collection("view", Sale).count_documents({"total": Decimal(600)}) == 1

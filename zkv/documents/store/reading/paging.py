@@ -4,7 +4,7 @@ The order of pages is the query's sort, followed by TIES, so no two documents ar
 matches whose place in that order is after the token's position. The filter stays as the caller has given it.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
@@ -14,11 +14,13 @@ from zkv.documents.geo.near import with_near
 from zkv.documents.meter import each
 from zkv.documents.query.sort import TIES
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import encode
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.reading.form_matches import matches_of
+from zkv.documents.store.planning.page_starts import Position
+from zkv.documents.store.reading.form_matches import FormMatches
 from zkv.documents.store.reading.page_tokens import PageEnd, PageTokens
 from zkv.documents.store.reading.query import Query
 from zkv.documents.store.reading.query_execution import Matches
@@ -34,6 +36,29 @@ class Page(Generic[T]):
     next: str | None
 
 
+class _Following(Matches):
+    """The matches after `Query.after`. A plan begins at the last document of the previous page, or earlier."""
+
+    _behind = 0  # matches that were read, but are not after the position
+
+    def position_of(self, stored: Stored) -> Position:
+        """Return the position of a match, for the `Query.after` of the next page."""
+        return self._query.position_of(stored.document)
+
+    def _filtered_page(self, wanted: int) -> Steps[Sequence[Stored]]:
+        if self._query.after is None:
+            return (yield from super()._filtered_page(wanted))
+        found = yield from super()._filtered_page(min(wanted + 1 + self._behind, limits.PAGE_ROWS))
+        last = self._query.key_at(self._query.after)
+        following = [found[place] for place, key in enumerate(self._sort_keys(found)) if last < key]
+        self._behind += len(found) - len(following)
+        return following
+
+
+class _FormFollowing(_Following, FormMatches):
+    """`_Following` in a caller's form."""
+
+
 def read_page(
     state: StoreState, namespace: Namespace, query: Query, projection: Mapping[str, Any], size: int, after: str | None
 ) -> Steps[Page[bytes]]:
@@ -43,7 +68,8 @@ def read_page(
     tokens = PageTokens(namespace, query)
     ties, position = ((yield from _ties(state, namespace, query)), None) if after is None else tokens.read(after)
     query = query._replace(sort={**query.sort, TIES: ties}, limit=size + 1, after=position)
-    matches = matches_of(state, namespace, query)
+    form = state.form
+    matches = _Following(state, namespace, query) if form is None else _FormFollowing(state, namespace, query, form)
     project = matches.compile_projection(projection) if projection else None
 
     def read_all() -> Steps[list[Stored]]:

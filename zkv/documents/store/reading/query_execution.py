@@ -30,7 +30,7 @@ from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.candidate_plans import make_plans
 from zkv.documents.store.planning.distinct_plans import distinct_plan
 from zkv.documents.store.planning.id_lists import beside_id_list, id_list_plan
-from zkv.documents.store.planning.page_starts import Position, from_position
+from zkv.documents.store.planning.page_starts import from_position
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.plan_comparison import Contest, Goal
 from zkv.documents.store.planning.shapes import plans_by_shape
@@ -90,7 +90,6 @@ class Matches:
     _contest: Contest | None = None
     _progress: Progress | None = None  # with a contest, or once a plan with an index needs a second page
     _entries: Sequence[IndexSource] = ()  # those of `_source`, while the skip can use them
-    _behind = 0  # matches that were read, but are not after `Query.after`
     _is_reported = False
     _names_command = False  # its plan is that of the command in `state.reads`
 
@@ -191,10 +190,6 @@ class Matches:
     def in_form(self, page: Sequence[Stored], documents: Iterable[Document], paths: Paths) -> Iterable[Document]:
         """Return the `documents` of a page, which are decoded at these paths, as the caller sees them there."""
         return documents
-
-    def position_of(self, stored: Stored) -> Position:
-        """Return the position of a match, for the `Query.after` of the next page."""
-        return self._query.position_of(stored.document)
 
     def plan_ahead(self, collection: Collection) -> Sequence[Plan]:
         """Return `plans_for`, and keep them for a read that finds the same state of the collection."""
@@ -565,8 +560,6 @@ class Matches:
         if not self.plan.is_exact:
             wanted = max(wanted, self._page_rows)
             self._page_rows = min(2 * self._page_rows, limits.PAGE_ROWS)
-        if self._query.after is not None:  # the plan begins at the last document of the previous page, or earlier
-            wanted = min(wanted + 1 + self._behind, limits.PAGE_ROWS)
         assert self._opened is not None
         contest, entries = self._contest, self._opened.keys_examined
         if contest is not None:
@@ -589,8 +582,6 @@ class Matches:
             if contest is not None:
                 contest.add_page(read, self._opened.keys_examined - entries, len(found))
             found = self._progress.new(found)
-        if self._query.after is not None and found:
-            found = self._following(found, self._query.after)
         return with_scores(found, self._search) if self._search is not None and self._search.adds_score else found
 
     def _matching(self, found: Sequence[Stored]) -> Sequence[Stored]:
@@ -608,12 +599,6 @@ class Matches:
                 if sum(map(len, found.contents)) <= _WHOLE_BYTES_MAX * len(found):
                     paths = None  # the caller makes a model of each, from what the filter has decoded
         return matching(found, filter, paths)
-
-    def _following(self, found: Sequence[Stored], position: Position) -> Sequence[Stored]:
-        last = self._query.key_at(position)
-        following = [found[place] for place, key in enumerate(self._sort_keys(found)) if last < key]
-        self._behind += len(found) - len(following)
-        return following
 
     def _matching_ids(self, found: Sequence[Stored]) -> Sequence[Stored]:
         """Count and filter the documents of a page that were read. A `BareId` matches by its index entry."""

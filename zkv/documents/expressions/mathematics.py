@@ -14,6 +14,7 @@ from zkv.documents.expressions.evaluation import Form, Function, Named, is_null
 from zkv.documents.scalars import decimal_trigonometry, numbers
 from zkv.documents.scalars.numbers import DECIMAL_CONTEXT, LONG_MIN, Width, is_number, to_integer
 from zkv.documents.scalars.types import shown, type_name
+from zkv.documents.values.decimals import as_decimal128
 from zkv.documents.values.order import decimal_of
 
 _DECIMAL_FUNCTIONS: Final[dict[str, Callable[[Decimal], Decimal]]] = {
@@ -57,7 +58,7 @@ def _function(
         if not math.isnan(number) and not is_defined(numbers.comparable(value)):
             raise DocumentError(f"{name}'s argument must be {domain}, but is {shown(value)}", code)
         if isinstance(value, Decimal128):
-            return Decimal128(_DECIMAL_FUNCTIONS[name](decimal_of(value)))
+            return as_decimal128(_DECIMAL_FUNCTIONS[name](decimal_of(value)))
         return _or_nan(calculate, number)
 
     return Function(evaluate)
@@ -77,7 +78,7 @@ def _absolute(value: Any) -> Any:
         return None
     _check_number("$abs", value)
     if isinstance(value, Decimal128):
-        return Decimal128(decimal_of(value).copy_abs())
+        return as_decimal128(decimal_of(value).copy_abs())
     if isinstance(value, int) and value == LONG_MIN:
         raise DocumentError("can't take $abs of long long min", 28680)
     return abs(value) if isinstance(value, float) else numbers.whole(abs(value), numbers.width(value))
@@ -89,7 +90,7 @@ def _whole(name: str, calculate: Callable[[float], int], rounding: str) -> Funct
             return None
         _check_number(name, value)
         if isinstance(value, Decimal128):
-            return Decimal128(decimal_of(value).to_integral_value(rounding))
+            return _with_places(value, 0, rounding)
         return math.copysign(calculate(value), value) if isinstance(value, float) and math.isfinite(value) else value
 
     return Function(evaluate)
@@ -103,13 +104,22 @@ def _rounding(name: str, rounding: str) -> Function:
         digits = _precision(name, places)
         if isinstance(value, int):
             return _round_whole(name, value, digits, rounding)
-        exact = decimal_of(value) if isinstance(value, Decimal128) else Decimal.from_float(value)
+        if isinstance(value, Decimal128):
+            return _with_places(value, digits, rounding)
+        exact = Decimal.from_float(value)
         if not exact.is_finite() or -int(exact.as_tuple().exponent) <= digits:
             return value
-        rounded = _rounded(exact, digits, rounding)
-        return Decimal128(rounded) if isinstance(value, Decimal128) else float(rounded)
+        return float(_rounded(exact, digits, rounding))
 
     return Function(evaluate, 1, 2)
+
+
+def _with_places(value: Decimal128, digits: int, rounding: str) -> Decimal128:
+    """Round a decimal, or add zeros, so that it has `digits` places. It stays as it is if it has no room for them."""
+    exact = decimal_of(value)
+    if not exact.is_finite() or (exact and exact.adjusted() + digits >= DECIMAL_CONTEXT.prec):
+        return value
+    return as_decimal128(_rounded(exact, digits, rounding))
 
 
 def _rounded(value: Decimal, digits: int, rounding: str) -> Decimal:
@@ -150,7 +160,7 @@ def _power(base: Any, exponent: Any) -> Any:
     if width == Width.DECIMAL and not numbers.to_decimal(exponent):
         return Decimal128("1")
     if width == Width.DECIMAL:
-        return Decimal128(DECIMAL_CONTEXT.power(numbers.to_decimal(base), numbers.to_decimal(exponent)))
+        return as_decimal128(DECIMAL_CONTEXT.power(numbers.to_decimal(base), numbers.to_decimal(exponent)))
     result = _or_nan(lambda value: math.pow(value, exponent), float(base))
     if math.isinf(result) and base < 0 and exponent % 2 == 1:
         return -math.inf
@@ -171,7 +181,7 @@ def _logarithm(value: Any, base: Any) -> Any:
         raise DocumentError(f"$log's base must be a positive number not equal to 1, but is {shown(base)}", 28759)
     if Width.DECIMAL in (numbers.width(value), numbers.width(base)):
         first, second = (DECIMAL_CONTEXT.ln(numbers.to_decimal(number)) for number in (value, base))
-        return Decimal128(DECIMAL_CONTEXT.divide(first, second))
+        return as_decimal128(DECIMAL_CONTEXT.divide(first, second))
     return math.log(value) / math.log(base)
 
 
@@ -181,7 +191,7 @@ def _arc_tangent(one: Any, other: Any) -> Any:
     _check_number("$atan2", one, 51044)
     _check_number("$atan2", other, 51045)
     if Width.DECIMAL in (numbers.width(one), numbers.width(other)):
-        return Decimal128(decimal_trigonometry.atan2(numbers.to_decimal(one), numbers.to_decimal(other)))
+        return as_decimal128(decimal_trigonometry.atan2(numbers.to_decimal(one), numbers.to_decimal(other)))
     return math.atan2(one, other)
 
 

@@ -18,6 +18,7 @@ from typing import Any
 from bson import Decimal128, Int64
 from bson.decimal128 import create_decimal128_context
 
+from zkv.documents.values.decimals import as_decimal128
 from zkv.documents.values.order import decimal_of
 
 Number = int | float | Decimal128
@@ -85,7 +86,7 @@ def to_decimal(value: Number) -> Decimal:
 
 def from_decimal(value: Decimal) -> Decimal128:
     """Return the decimal as a BSON number, rounded to 34 digits."""
-    return Decimal128(DECIMAL_CONTEXT.create_decimal(value))
+    return as_decimal128(DECIMAL_CONTEXT.create_decimal(value))
 
 
 def text_of(value: object) -> str:
@@ -116,7 +117,7 @@ def _combine(
         return whole(calculate(one, other), kind)
     if kind == Width.DOUBLE:
         return float(calculate(float(one), float(other)))  # type: ignore[arg-type]  # neither is a Decimal128
-    return Decimal128(calculate_decimal(to_decimal(one), to_decimal(other)))
+    return as_decimal128(calculate_decimal(to_decimal(one), to_decimal(other)))
 
 
 def add(one: Number, other: Number) -> Number:
@@ -151,7 +152,7 @@ def _remainder(one: float, other: float) -> float:
 def divide(one: Number, other: Number) -> Number:
     """Return the quotient: a Decimal128 if one of the two is, else a double. The divisor is not 0."""
     if Width.DECIMAL in (width(one), width(other)):
-        return Decimal128(DECIMAL_CONTEXT.divide(to_decimal(one), to_decimal(other)))
+        return as_decimal128(DECIMAL_CONTEXT.divide(to_decimal(one), to_decimal(other)))
     return to_double(one) / to_double(other)
 
 

@@ -1,6 +1,5 @@
 """Sums, averages and deviations of many numbers, without the rounding errors of adding doubles one by one."""
 
-import functools
 import math
 from decimal import Decimal
 
@@ -8,6 +7,7 @@ from bson import Decimal128
 
 from zkv.documents.scalars import numbers
 from zkv.documents.scalars.numbers import DECIMAL_CONTEXT, INT_MAX, INT_MIN, Number, Width, is_number
+from zkv.documents.values.decimals import as_decimal128
 from zkv.documents.values.order import decimal_of
 
 _INT, _LONG, _DOUBLE, _DECIMAL = Width  # a member is slow to look up
@@ -61,8 +61,18 @@ class Sum:
         double = self._high + self._low + self._whole if math.isfinite(self._high) else self._high
         if self._width == Width.DOUBLE:
             return double
-        parts = (Decimal(self._whole), Decimal.from_float(self._high), Decimal.from_float(self._low))
-        return Decimal128(functools.reduce(DECIMAL_CONTEXT.add, parts, self._decimal))
+        return as_decimal128(DECIMAL_CONTEXT.add(self._decimal, self._others()))
+
+    def _others(self) -> Decimal:
+        """Return the sum of the integers and doubles. As in MongoDB, it is two doubles, each rounded to 34 digits."""
+        if not math.isfinite(self._high):
+            return Decimal.from_float(self._high)
+        if not self._high and not self._low:
+            return Decimal(self._whole)
+        whole = float(self._whole)
+        high = self._high + whole
+        low = math.fsum((self._high, -high, whole, self._whole - int(whole), self._low))
+        return DECIMAL_CONTEXT.add(*map(DECIMAL_CONTEXT.create_decimal_from_float, (high, low)))
 
     def average(self) -> Number | None:
         """Return the mean, or None without a number."""

@@ -15,6 +15,7 @@ from bson.son import SON
 from zkv.documents.errors import Code as ErrorCode
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import CURRENT, Meter, each, ordered
+from zkv.documents.values.decimals import as_decimal
 
 
 class Missing(Enum):
@@ -128,7 +129,7 @@ def unwrapped(value: Any) -> Any:
 
 def decimal_of(value: Decimal128) -> Decimal:
     """Convert a Decimal128 to a Decimal. A signaling NaN, on which most operations fail, becomes a quiet NaN."""
-    number = value.to_decimal()
+    number = as_decimal(value)
     return Decimal("NaN") if number.is_snan() else number
 
 
@@ -168,7 +169,7 @@ def decimal_key(value: Decimal) -> SortKey:
 
 
 def _decimal(value: Decimal128) -> SortKey:
-    return decimal_key(value.to_decimal())
+    return decimal_key(as_decimal(value))
 
 
 def _with_doubles(compare: Callable[[Decimal, Any], bool]) -> Callable[[Decimal, Any], bool]:

@@ -9,7 +9,7 @@ from zkv.documents.scalars import numbers
 from zkv.documents.scalars.numbers import Number, Width
 from zkv.documents.scalars.types import shown, type_name
 from zkv.documents.updates.modifiers import Modifier, Situation
-from zkv.documents.values import MISSING
+from zkv.documents.values import MISSING, sort_key
 
 _BITWISE: Final[dict[str, Callable[[int, int], int]]] = {
     "and": operator.and_,
@@ -37,7 +37,7 @@ def _calculation(
 
     def change(value: Any, situation: Situation, path: str) -> Any:
         if value is MISSING:
-            return calculate(0, argument)
+            return argument if calculate is numbers.add else calculate(0, argument)
         if type(value) is not int and not numbers.is_number(value):
             message = f"Cannot apply {name} to a value of non-numeric type. {situation.name} has the field"
             place = f"'{path.rpartition('.')[2]}' of non-numeric type {type_name(value)}"
@@ -46,9 +46,16 @@ def _calculation(
         if type(result) is float and max(numbers.width(value), numbers.width(argument)) <= Width.LONG:
             message = f"Failed to apply {name} operations to current value ({shown(value)}) for document"
             raise DocumentError(f"{message} {situation.name}")
+        if type(result) is not int and _is_same_number(result, value):
+            return value
         return result
 
     return Modifier(change)
+
+
+def _is_same_number(result: Number, value: Number) -> bool:
+    """Whether only the places or the sign of a zero can differ. MongoDB then keeps the stored number."""
+    return type(result) is type(value) and sort_key(result) == sort_key(value)
 
 
 def compile_bit(path: str, argument: Any) -> Modifier:

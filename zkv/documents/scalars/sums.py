@@ -40,11 +40,11 @@ class Sum:
             if math.isfinite(total):
                 part = total - high
                 self._low += (high - (total - part)) + (value - part)
+        elif isinstance(value, Decimal128):
+            self._decimal, width = DECIMAL_CONTEXT.add(self._decimal, decimal_of(value)), _DECIMAL
         elif isinstance(value, int) and type(value) is not bool:
             self._whole += value
             width = _LONG
-        elif isinstance(value, Decimal128):
-            self._decimal, width = DECIMAL_CONTEXT.add(self._decimal, decimal_of(value)), _DECIMAL
         else:
             return
         self.count += 1

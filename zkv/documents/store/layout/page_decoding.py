@@ -18,7 +18,7 @@ from zkv.documents.store.layout.exact_bson import TOGETHER_BYTES, exact_document
 from zkv.documents.store.layout.pages import Page, Reduced, as_page
 from zkv.documents.store.layout.stored_documents import Stored
 
-_PART_DOCUMENTS: Final = 64  # between two ticks
+_PART_DOCUMENTS: Final = 64  # between two ticks; twice as many if they are small
 _NAME_MAX: Final = 48  # a longer pattern is slow to compile
 _PATHS_MAX: Final = 6  # with more, encoding the documents again is quicker than a search for each name
 # The types whose values can change by decoding, or contain such values. See `exact_bson`.
@@ -72,9 +72,12 @@ def matching(found: Sequence[Stored], filter: Filter, paths: Paths) -> Page:
 
 
 def _parts(page: Page) -> Iterator[Page]:
-    for start in range(0, len(page), _PART_DOCUMENTS):
+    count = _PART_DOCUMENTS
+    if len(page) > count and max(map(len, page.contents)) * 2 * count <= TOGETHER_BYTES:
+        count *= 2
+    for start in range(0, len(page), count):
         tick()
-        yield page[start : start + _PART_DOCUMENTS]
+        yield page[start : start + count]
 
 
 def _reduced(part: Page, paths: Paths) -> tuple[Sequence[bytes], Sequence[Document]]:

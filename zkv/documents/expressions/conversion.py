@@ -31,6 +31,7 @@ from zkv.documents.scalars.dates import date_ms, is_date, to_date
 from zkv.documents.scalars.numbers import INT_MAX, INT_MIN, LONG_MAX, LONG_MIN, is_number
 from zkv.documents.scalars.sizes import check_result, produced
 from zkv.documents.scalars.types import TYPE_NUMBERS, shown, type_name
+from zkv.documents.values.decimals import as_decimal128
 from zkv.documents.values.order import Verbatim, decimal_of, is_string, unwrapped
 from zkv.documents.values.paths import as_document
 
@@ -142,14 +143,14 @@ def _to_decimal(value: Any) -> Any:
         number = numbers.DECIMAL_CONTEXT.create_decimal(value)
         if not _fits(value, number):
             raise _unparsable(value, "Out of range")
-        return Decimal128(number)
+        return as_decimal128(number)
     if is_date(value):
-        return Decimal128(Decimal(date_ms(value) or 0))
+        return as_decimal128(Decimal(date_ms(value) or 0))
     if isinstance(value, bool):
-        return Decimal128(Decimal(value))
+        return as_decimal128(Decimal(value))
     if not is_number(value):
         raise _unsupported(value, "decimal")
-    return value if isinstance(value, Decimal128) else Decimal128(numbers.to_decimal(value))
+    return value if isinstance(value, Decimal128) else as_decimal128(numbers.to_decimal(value))
 
 
 def _to_date(value: Any) -> Any:

@@ -28,14 +28,17 @@ _ALONE_BYTES_MIN: Final = 384
 _TOGETHER_MIN: Final = 16  # documents
 _TOGETHER_BYTES_MAX: Final = 256 * 1024
 _LAYOUTS_MAX: Final = 4  # that are tried on one list of documents
-_LENGTH_BYTES: Final = 4
+_SAMPLE: Final = 8  # documents
+_RARE: Final = 4  # a layout is not worth its cost unless one in so many documents has it
+_SIZE: Final = Struct("<I")
+_LENGTH_BYTES: Final = _SIZE.size
 # Costs, in the time that `bson` needs for an int32. It creates the values of these types by calling Python code.
 _DECODING: Final = {5: 8, 7: 3, 18: 2, 19: 10}  # binary data, ObjectId, int64, Decimal128
 _NESTED_BYTES: Final = 8  # of an object or array cost 1
 _SKIP_ALONE: Final = 6  # for one field
 _SKIP_TOGETHER: Final = 2
 
-_Field = tuple[int, int, int, int]  # its type, and the offsets of its start, its value and its end
+_Field = tuple[int, bytes, int, int, int]  # its type, its name, and the offsets of its start, its value and its end
 
 
 class _Run(NamedTuple):
@@ -56,72 +59,73 @@ class _Run(NamedTuple):
 def cut(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes] | None:
     """Return each document with only the fields of these names, or whole.
 
-    Returns None if cutting saves no work for the first document, which stands for all.
+    Returns None if cutting saves no work for the first document, which stands for all, or if all stay whole.
     """
     is_many = len(contents) >= _TOGETHER_MIN and sum(map(len, contents)) <= _TOGETHER_BYTES_MAX
     first = contents[0]
     if len(first) < (_BYTES_MIN if is_many else _ALONE_BYTES_MIN) or not (fields := _fields(first)):
         return None
-    gain = _gain(first, fields, names) / len(fields)
+    gain = _gain(fields, names) / len(fields)
     if gain <= (_SKIP_TOGETHER if is_many else _SKIP_ALONE):
         return None
     found = _by_layouts(contents, names) if is_many else [b""] * len(contents)
     if gain > _SKIP_ALONE:
         return [one or _alone(content, names) for one, content in zip(found, contents, strict=True)]
-    return [one or content for one, content in zip(found, contents, strict=True)]
+    return [one or content for one, content in zip(found, contents, strict=True)] if any(found) else None
 
 
-def _fields(content: bytes) -> list[_Field]:
-    """List the top-level fields. The list is empty if they are too many or damaged."""
+def _fields(content: bytes, names: Collection[bytes] | None = None) -> list[_Field] | None:
+    """List the top-level fields, or those with these names. Returns None if the fields are too many or damaged."""
     fields: list[_Field] = []
     position = _LENGTH_BYTES
     try:
-        while (kind := content[position]) and len(fields) < FIELDS_MAX:
+        for _ in range(FIELDS_MAX):
+            if not (kind := content[position]):
+                return fields if position + 1 == len(content) == _SIZE.unpack_from(content)[0] else None
             start = content.index(0, position) + 1
-            end = value_end(content, kind, start)
-            content[position + 1 : start].decode()  # `bson` refuses a name that is no UTF-8
-            fields.append((kind, position, start, end))
+            end = start + FIXED_BYTES[kind] if kind in FIXED_BYTES else value_end(content, kind, start)
+            name = content[position + 1 : start - 1]
+            if names is None or name in names:
+                fields.append((kind, name, position, start, end))
+            if not name.isascii():
+                name.decode()  # `bson` refuses a name that is no UTF-8
             position = end
     except (error, LookupError, ValueError):
-        return []
-    is_whole = not kind and position + 1 == len(content) == int.from_bytes(content[:_LENGTH_BYTES], "little")
-    return fields if is_whole else []
+        return None
+    return None
 
 
-def _gain(content: bytes, fields: list[_Field], names: Collection[bytes]) -> int:
+def _gain(fields: list[_Field], names: Collection[bytes]) -> int:
     """Estimate what it costs to decode the fields that are left out."""
     return sum(
         (end - start) // _NESTED_BYTES if kind in (OBJECT_TYPE, ARRAY_TYPE) else _DECODING.get(kind, 1)
-        for kind, position, start, end in fields
-        if content[position + 1 : start - 1] not in names
+        for kind, name, _, start, end in fields
+        if name not in names
     )
 
 
 def _alone(content: bytes, names: Collection[bytes]) -> bytes:
-    fields = _fields(content)
-    kept = [content[position:end] for _, position, start, end in fields if content[position + 1 : start - 1] in names]
-    return enclosed(b"".join(kept)) if fields else content
+    fields = _fields(content, names)
+    return content if fields is None else enclosed(b"".join([content[field[2] : field[4]] for field in fields]))
 
 
 def _by_layouts(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes]:
     """Cut the documents that have one of the frequent layouts. The result is empty for each other one."""
-    found = _together(contents, names)
+    found = last = _together(contents, names)
     for _ in range(_LAYOUTS_MAX - 1):
-        places = [] if all(found) else [place for place, one in enumerate(found) if not one]
-        if len(places) < _TOGETHER_MIN:
+        if found.count(b"") < _TOGETHER_MIN or last.count(b"") * _RARE > len(last) * (_RARE - 1):
             break
-        further = _together([contents[place] for place in places], names)
-        for place, one in zip(places, further, strict=True):
+        places = [place for place, one in enumerate(found) if not one]
+        last = _together([contents[place] for place in places], names)
+        for place, one in zip(places, last, strict=True):
             found[place] = one
-        if sum(map(bool, further)) < _TOGETHER_MIN // 2:
-            break
     return found
 
 
 def _together(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes]:
-    """Cut the documents that have the layout of the first one. The result is empty for each other one."""
+    """Cut the documents that have the layout of the first one, unless it is rare. The result is empty for others."""
     count, runs = len(contents), _runs(contents[0], names)
-    if not runs:
+    if not runs or not _is_frequent(runs, contents):
         return [b""] * count
     joined = b"".join(contents) + bytes(len(contents[0]))  # a run can be longer than the last document
     sizes = list(map(len, contents))
@@ -151,6 +155,13 @@ def _together(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes
     return [one if fits else b"" for one, fits in zip(found, map(all, zip(*failed, strict=True)), strict=True)]
 
 
+def _is_frequent(runs: list[_Run], contents: Sequence[bytes]) -> bool:
+    """Estimate from a few documents, by their bytes alone, whether enough of them have this layout."""
+    heads = [head for run in runs for head in run.heads.values()]
+    sample = contents[1 : _SAMPLE + 1]
+    return sum(all(map(content.__contains__, heads)) for content in sample) * _RARE >= len(sample)
+
+
 def _values(joined: bytes, positions: list[int], offset: int, after: list[int], ends: list[int]) -> list[bytes]:
     """Return the value of varying size of each document. In another layout, its length can be any number."""
     spans = zip(positions, after, ends, strict=True)
@@ -163,9 +174,9 @@ def _runs(content: bytes, names: Collection[bytes]) -> list[_Run]:
     heads: dict[int, bytes] = {}
     kept: list[int] = []
     items = ["I"]  # the size of the document
-    fields = _fields(content)
-    for kind, position, start, end in fields:
-        is_kept = content[position + 1 : start - 1] in names
+    fields = _fields(content) or []
+    for kind, name, position, start, end in fields:
+        is_kept = name in names
         heads[len(items)] = content[position:start]
         kept += [len(items)] * is_kept
         items.append(f"{start - position}s")

@@ -601,8 +601,9 @@ class Matches:
             return [only] if filter.matches(only.seen_by(filter)) else []
         paths = filter_paths(self._query.filter) if found else None
         if self.plan is not None and self.plan.is_exact:  # nearly all will match
-            if self.used_paths is not None:
-                paths = united((paths, self.used_paths))
+            is_sorted_next = self._sort_key is not None and not self.plan.is_sorted
+            if (later := sort_paths(self._query.sort) if is_sorted_next else self.used_paths) is not None:
+                paths = united((paths, later))
             elif self.is_returned_whole and self._query.form is not None and not self._query.skip:
                 found = as_page(found)
                 if sum(map(len, found.contents)) <= _WHOLE_BYTES_MAX * len(found):

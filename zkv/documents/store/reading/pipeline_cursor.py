@@ -90,10 +90,9 @@ class _Aside(NamedTuple):
 
 
 def _documents(matches: Matches, stages: ParsedStages) -> Iterator[Item]:
-    paths, decoded = pipeline_paths(stages), exact_page
-    if paths is None:
-        paths, decoded = pipeline_fields(stages), exact_fields
-    matches.used_paths = paths
+    grouped = pipeline_paths(stages)
+    paths = matches.used_paths = pipeline_fields(stages) if grouped is None else grouped
+    decoded = exact_fields if grouped is None else exact_page
     while not matches.is_finished:
         page = yield from waiting(matches.next_page(), is_of_source=True)
         yield from matches.in_form(page, decoded(page, paths), paths)

@@ -67,6 +67,22 @@ def test_last_intact_log_stays_beside_a_later_shortened_one(tmp_path: Path, has_
     assert (pruned.deleted, list(pruned.refused)) == (names[:1], names[2:])
 
 
+@pytest.mark.parametrize(("tables", "cluster"), [(["orders"], "1"), ((), "2")], ids=["some tables", "other cluster"])
+def test_log_that_retention_has_not_deleted_yet_is_no_loss(tmp_path: Path, tables: list[str], cluster: str) -> None:
+    """Retention deletes a backup before its log, and keeps an older backup that it counts apart."""
+    location, older = open_location(str(tmp_path)), backup_name(0, tables)
+    names = [backup_name(day * DAY_S, writer="0000000a") for day in (1, 2, 3)]
+    points = [PointName(day * DAY_S * 1_000, name, "0" * 16, NO_PARENT, 5_000) for day, name in enumerate(names, 1)]
+    fill(tmp_path, dict.fromkeys([older, *names[1:]], saved()) | {one.file: first_segment(one) for one in points})
+    for label in (Label(older, cluster), *[Label(name, "1") for name in names]):
+        write_mark(location, label)
+    assert run(["backups", "verify", str(tmp_path), "--all"]) == 0
+    prune(location, Policy(keep=2), 9 * DAY_S)
+    assert [one.file in left(tmp_path) for one in points] == [False, True, True]
+    location.delete(names[2])
+    assert run(["backups", "verify", str(tmp_path), "--all"]) == 2
+
+
 def test_damaged_backups_do_not_count_and_other_files_stay(tmp_path: Path) -> None:
     first, second, cut, part = *(backup_name(day * DAY_S) for day in (1, 2, 3)), backup_name(0, ["orders"])
     others = dict.fromkeys(["monday.zkv", "zkv-19701399T000000Z.zkv", "notes/a", "a.log/a", "a.1.part"], b"")

@@ -52,11 +52,13 @@ def verify_archive(
 def lost_backups(location: Location) -> list[str]:
     """Return the names of the full backups that are missing although their logs are there.
 
-    A log that is older than all backups does not count, because retention deletes a backup before its log.
+    A log that is older than all backups of its cluster does not count, because retention deletes a backup first.
     """
     files, prefixes = location.store.children("")
     present = {file.name for file in files if named(file.name)}
     missing = set(filter(None, map(backup_of_log, prefixes))) - present
+    if missing:
+        missing -= Inventory(location).deleted_before()
     return sorted([name for name in missing if name > min(present, default="") and timeline_of(location, name).points])
 
 

@@ -109,18 +109,11 @@ def prune(
     if not dry_run:
         for name in result.deleted:
             location.delete(name)  # before its log, so that no backup has a log with a gap
-        gone = [*result.deleted, *_deleted_before(found)]
+        gone = [*result.deleted, *found.deleted_before()]
         _delete_leftovers(location, gone, now_s)
         for label in [one for one in found.labels if one.backup in result.deleted]:
             location.delete(file_of(label))
     return result
-
-
-def _deleted_before(found: Inventory) -> list[str]:
-    """Return the labelled names that precede all backups of their cluster. A killed job can have left their logs."""
-    oldest = {found.clusters[one.name]: one.name for one in reversed(found.backups)}
-    labels = [one for one in found.labels if one.backup not in found.clusters]
-    return [one.backup for one in labels if one.backup < oldest.get(one.cluster, "")]
 
 
 def _delete_leftovers(location: Location, deleted: Sequence[str], now_s: float) -> None:

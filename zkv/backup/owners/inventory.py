@@ -65,6 +65,15 @@ class Inventory:
         own = {label.backup for label in self.labels if label.cluster == cluster}
         return self.of_others(cluster) | ({label.backup for label in self.labels} - own - self.clusters.keys())
 
+    def deleted_before(self) -> set[str]:
+        """Return the labelled names that precede their cluster's backups of all tables.
+
+        Retention has deleted these backups. Their logs can still be there, while it runs or if it was killed.
+        """
+        oldest = {self.clusters[one.name]: one.name for one in reversed(self.backups) if not one.series}
+        labels = [one for one in self.labels if one.backup not in self.clusters]
+        return {one.backup for one in labels if one.backup < oldest.get(one.cluster, "")}
+
     def sample(self, backup: Backup) -> Sample | None:
         """Read the beginning of a backup. Returns None if it is damaged, has another key, or cannot be opened."""
         check_interruption()

@@ -8,7 +8,7 @@ from tests.client.memory_databases import blocking_database
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.unusual_indexes import DECLARED, UNIQUE, Customer, fill
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.indexes.mongodb_form import for_mongodb
+from zkv.documents.store.indexes.mongodb_form import all_for_mongodb
 
 
 def customers(shop: Shop, name: str) -> Any:
@@ -16,7 +16,7 @@ def customers(shop: Shop, name: str) -> Any:
 
 
 def listed(shop: Shop) -> list[dict[str, Any]]:
-    return list(map(for_mongodb, shop.run(shop.client.list_indexes(USERS))))
+    return all_for_mongodb(shop.run(shop.client.list_indexes(USERS)))
 
 
 @pytest.mark.parametrize("name", DECLARED)
@@ -54,3 +54,17 @@ def test_only_the_gateway_lists_another_form(name: str, option: str, given: obje
     _, index = listed(shop)
     assert index.get(option) == shown
     assert customers(shop, name).raw.index_information()[index["name"]][option] == given
+
+
+@pytest.mark.parametrize(
+    ("one", "other"),
+    [
+        ({"key": {"a": "hashed"}, "unique": True}, {"key": {"a": 1}, "unique": True, "sparse": False}),
+        ({"key": {"a": 1}, "collation": {"locale": "de_DE"}}, {"key": {"a": 1}, "collation": {"locale": "de_CH"}}),
+    ],
+)
+def test_indexes_with_one_form_for_mongodb_can_be_restored_into_zkv(one: dict[str, Any], other: dict[str, Any]) -> None:
+    source, copy = Shop(), Shop()
+    source.run(source.client.create_indexes(USERS, [{**one, "name": "one"}, {**other, "name": "other"}]))
+    copy.run(copy.client.create_indexes(USERS, listed(source)))
+    assert copy.run(copy.client.list_indexes(USERS)) == source.run(source.client.list_indexes(USERS))

@@ -4,7 +4,7 @@ zkv accepts some specifications that MongoDB refuses. The gateway lists each of 
 and the same unique rule, so that a dump can be restored into either database.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from zkv.documents.collation.built_in_locales import order_of
@@ -15,6 +15,16 @@ _FILTER: Final = "partialFilterExpression"
 _SPARSE_NOT_NULL: Final = {"$exists": True, **NOT_NULL}  # MongoDB refuses `sparse` beside a filter
 _PADDING: Final = "zkv:none"  # a field that no document has; MongoDB refuses a second index of `_id` alone
 _REGIONAL_LOCALES: Final = ("de_AT", "de_AT@collation=phonebook", "en_US", "en_US_POSIX")  # built-in ones of MongoDB
+
+
+def all_for_mongodb(listed: Sequence[Mapping[str, Any]]) -> list[Document]:
+    """Convert the indexes of a collection. Those that would become equal stay as they are, so that zkv accepts both."""
+    converted = list(map(for_mongodb, listed))
+    identities = list(map(_identity, converted))
+    return [
+        spec if identities.count(identity) == 1 else dict(original)
+        for original, spec, identity in zip(listed, converted, identities, strict=True)
+    ]
 
 
 def for_mongodb(listed: Mapping[str, Any]) -> Document:
@@ -54,6 +64,11 @@ def with_usual_options(options: Mapping[str, Any]) -> Document:
     if "_" in locale and locale not in _REGIONAL_LOCALES and order_of(locale) is not None:
         usual["collation"] = {**usual["collation"], "locale": locale.partition("_")[0]}
     return usual
+
+
+def _identity(spec: Document) -> tuple[object, ...]:
+    flags = spec.get("unique", False), spec.get("sparse", False)
+    return list(spec["key"].items()), flags, spec.get(_FILTER), spec.get("collation")
 
 
 def _replaced(fields: Mapping[str, Any], old: object, new: object) -> Document:

@@ -143,7 +143,7 @@ class Index(NamedTuple):
 
     @property
     def listed(self) -> Document:
-        """The specification of the index. The gateway converts it by `for_mongodb`."""
+        """The specification of the index. The gateway converts it by `all_for_mongodb`."""
         options = {name: value for name, value in self.options.items() if name != "key"}
         return {"v": 2, "key": self.key_pattern, "name": self.name, **options}
 

@@ -7,7 +7,7 @@ from bson import Int64
 from zkv.documents.store.catalogue.index_usage import IndexKey
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.indexes.entries import entries_of
-from zkv.documents.store.indexes.mongodb_form import for_mongodb
+from zkv.documents.store.indexes.mongodb_form import all_for_mongodb
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Namespace
@@ -38,7 +38,7 @@ def index_sizes(state: StoreState, collection: Collection, documents: int) -> St
 
 def index_stats(state: StoreState, namespace: Namespace) -> Steps[list[Document]]:
     """Build the documents of `$indexStats`. Only a gateway adds `accesses`, which counts its own clients' queries."""
-    specs = map(for_mongodb, (yield from list_indexes(state, namespace)))
+    specs = all_for_mongodb((yield from list_indexes(state, namespace)))
     found: list[Document] = [{"name": spec["name"], "key": spec["key"], "spec": spec} for spec in specs]
     collection = yield from state.catalogue.find(namespace)
     if state.reads is None or collection is None:

@@ -10,7 +10,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
 from zkv.documents.store.catalogue.access_rights import ALL
 from zkv.documents.store.catalogue.validators import IMAGES
-from zkv.documents.store.indexes.mongodb_form import for_mongodb
+from zkv.documents.store.indexes.mongodb_form import all_for_mongodb
 from zkv.documents.store.indexes.specs import check_id_index
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.limits import NAMESPACE_BYTES_MAX
@@ -192,7 +192,7 @@ async def create_indexes(call: Call) -> Reply:
 async def list_indexes(call: Call) -> Reply:
     """The indexes of a collection."""
     listed = await call.run(call.store.list_indexes(call.namespace))
-    return _all_documents(str(call.namespace), list(map(for_mongodb, listed)))
+    return _all_documents(str(call.namespace), all_for_mongodb(listed))
 
 
 @command("dropIndexes", "deleteIndexes", right=Needs.WRITE, fields={"index": either(HINT, ARRAY)})

@@ -589,9 +589,8 @@ class Matches:
         assert self._opened is not None
         assert self.plan is not None
         as_indexed, self._opened.as_indexed = self._opened.as_indexed, ()
-        if self._state.is_in_transaction or self._query.form is not None:
-            return False
-        return self.plan.is_covered and found == as_indexed
+        is_as_stored = self._query.form is None and not self._state.is_in_transaction
+        return is_as_stored and self.plan.is_covered and found == as_indexed
 
     def _matching(self, found: Sequence[Stored]) -> Sequence[Stored]:
         filter = self._beside_ids if self._beside_ids is not None and self.plan is self._id_plan else self.filter

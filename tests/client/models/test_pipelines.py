@@ -352,8 +352,9 @@ def test_a_model_of_a_view_is_not_applied_to_the_source_of_the_view() -> None:
     assert [one.total for one in view.find()] == [one["total"] for one in view.aggregate([])] == [0, 5]
 
 
-def test_a_count_on_a_view_that_only_filters_sees_the_defaults() -> None:
+def test_a_count_on_a_view_agrees_with_find() -> None:
     shop = Shop()
-    options = {"viewOn": holding(Sale, {}, {}, shop=shop).name, "pipeline": [{"$match": {"_id": 0}}]}
+    options = {"viewOn": holding(Sale, {}, {}, shop=shop).name, "pipeline": [{"$match": {"total": 600}}]}
     shop.run(shop.client.create_collection(Namespace("shop", "view"), options))
-    assert database(shop).collection("view", Sale).count_documents({"total": Decimal(600)}) == 1
+    view = database(shop).collection("view", Sale)
+    assert view.count_documents({}) == len(view.find().to_list()) == 0

@@ -42,19 +42,15 @@ def aggregate(
     let: Mapping[str, Any] | None,
     hint: Hint = None,
     verbosity: Verbosity | None = None,
-    *,
-    is_of_view: bool = False,
 ) -> Steps[Cursor]:
     """Run a pipeline, and return a cursor with its results.
 
     The cursor is empty if `$out` or `$merge` stores the results. With `verbosity`, it has the explanation instead.
-    The stages get the documents in the caller's form, unless the first stages are those of a view.
     """
     environment = state.environment()
     stages = yield from Foreign(state, namespace.database).with_location_key(namespace.collection, stages)
     is_ordered = None if hint else partial(_is_ordered, state, namespace)
-    has_form = state.form is not None and not is_of_view
-    # With a form, only the query can tell what is stored from what the caller sees. So it takes all conditions.
+    has_form = state.form is not None  # then only the query can tell what is stored from what the caller sees
     pipeline = compile_pipeline(stages, let, variables_of(environment), is_ordered, takes_expr=has_form)
     sample = parse_sample(stages[0]["$sample"]) if stages and "$sample" in stages[0] and not hint else 0
     only_ids = pipeline.counting is None and _needs_only_ids(pipeline)
@@ -80,8 +76,7 @@ def aggregate(
         found = yield from count(state, namespace, query._replace(sort={}))
         run = PipelineRun(None, lambda _: pipeline.run_count(found, foreign, environment, state.disk))
     else:
-        matches = (matches_of if has_form else Matches)(state, namespace, query)
-        run = PipelineRun(matches, start, pipeline.stages.parsed)
+        run = PipelineRun(matches_of(state, namespace, query), start, pipeline.stages.parsed)
     if pipeline.output is None:
         return PipelineCursor(run)
     results = yield from all_results(run, state.required_disk)

@@ -94,16 +94,13 @@ class Aggregation(NamedTuple):
             raise IsView(view)
         require_rights(self.state, view.namespace, pipeline)
         state, source, stages, _ = yield from resolve(self.state, view)
-        on_source = self._replace(state=state, stages=[*stages, *self.stages])
-        return (yield from on_source._on_collection(source, is_of_view=True))
+        return (yield from self._replace(state=state, stages=[*stages, *self.stages])._on_collection(source))
 
-    def _on_collection(self, namespace: Namespace, *, is_of_view: bool = False) -> Steps[Cursor]:
+    def _on_collection(self, namespace: Namespace) -> Steps[Cursor]:
         return in_collation(
             self.state,
             namespace,
-            lambda state: aggregate(
-                state, namespace, self.stages, self.let, self.hint, self.verbosity, is_of_view=is_of_view
-            ),
+            lambda state: aggregate(state, namespace, self.stages, self.let, self.hint, self.verbosity),
             only_reads=self.verbosity is None and only_reads(self.stages),
         )
 

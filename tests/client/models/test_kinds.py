@@ -2,6 +2,7 @@
 
 import gc
 from dataclasses import dataclass, field, make_dataclass
+from decimal import Decimal
 from enum import Enum
 from typing import Any, Literal
 
@@ -71,6 +72,8 @@ def holder(**fields: Any) -> Any:
         ),
         (holder(), holder(count=(int, 1)), True),
         (holder(), holder(count=int), False),
+        (holder(price=(float, 0.0)), holder(price=(Decimal, Decimal(0))), True),
+        (holder(price=(float, 0.0)), holder(price=(Decimal, Decimal(1))), False),
         (User, Admin, False),
         (User, Invited, False),
         (User, create_model("Tagged", __base__=User, kind=(Kind, Kind.CAT)), False),

@@ -10,6 +10,7 @@ alike keep their defaults. There are two ways to know such an object:
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from decimal import Decimal
 from enum import Enum
 from typing import Any, Literal, NamedTuple, Protocol, TypeVar
 
@@ -148,11 +149,16 @@ def _only_adds(few: Sequence[Field], many: Sequence[Field], seen: set[tuple[Any,
 
 
 def _default(field: Field) -> tuple[Any, ...]:
-    return (field.is_required, repr(field.default()) if field.is_constant and field.default else None)
+    value = field.default() if field.is_constant and field.default else None
+    is_number = type(value) in (int, float, Decimal)
+    return field.is_required, field.is_constant, Decimal(str(value)) if is_number else repr(value)
 
 
 def _extends(old: Shape, new: Shape, seen: set[tuple[Any, Any]]) -> bool:
-    """Whether two annotations are equal, apart from the fields that their nested models add."""
+    """Whether two annotations are equal, apart from the fields that their nested models add.
+
+    `float` and `Decimal` count as equal, because no filter can tell kinds of documents apart by the type of a number.
+    """
     if old.annotations == new.annotations:
         return True
     if len(old.options) != len(new.options) or old.allows_none != new.allows_none:
@@ -163,7 +169,7 @@ def _extends(old: Shape, new: Shape, seen: set[tuple[Any, Any]]) -> bool:
             seen.add((first, second))
             is_equal = is_known or _only_adds(fields_in(first), fields_in(second), seen)
         elif first is not second or first is Literal or len(arguments) != len(others):
-            is_equal = (first, arguments) == (second, others)
+            is_equal = (first, arguments) == (second, others) or {first, second} == {float, Decimal}
         else:
             is_equal = all(_extends(Shape(a), Shape(b), seen) for a, b in zip(arguments, others, strict=True))
         if not is_equal:

@@ -1,7 +1,5 @@
 """Compares the stored jobs and schedules of an app with its tasks."""
 
-from collections.abc import Iterator
-
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, count_in
 from zkv.client.tasks.definitions import AppTasks
 from zkv.client.tasks.signature import WouldDrop
@@ -23,14 +21,16 @@ def migrate_queues(tasks: AppTasks, report: MigrationReport, *, prune: bool) -> 
             yield from _check_jobs(rows, tasks, report)
 
 
-def _unusable_tasks(tasks: AppTasks) -> Iterator[MigrationFinding]:
+def _unusable_tasks(tasks: AppTasks) -> list[MigrationFinding]:
     """A declaration raises none of these errors, because a program can work without ever using that task."""
+    found = []
     for task in tasks.by_name.values():
         try:
             task.check()
         except InvalidRequest as error:
             detail = f"{error.what}; {error.advice}"
-            yield MigrationFinding("task", task.name, "the task cannot be used", detail=detail)
+            found.append(MigrationFinding("task", task.name, "the task cannot be used", detail=detail))
+    return found
 
 
 def _schedules(rows: TaskRows, tasks: AppTasks, report: MigrationReport, *, prune: bool) -> Steps[None]:

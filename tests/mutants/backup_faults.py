@@ -38,12 +38,21 @@ FAULTS = (
     ),
     Mutant(
         "block enters the log of an older node",
-        "94",
+        "16, 94",
         "a replica cannot decode its log",
         (Edit("zkv/core/node/optional_writes.py", "group = without_blocks(group)", "pass"),),
         tests=("tests/core/node/test_restored_blocks.py",),
         seeds=0,
         why="the simulated restore meets no locks, caches or older nodes",
+    ),
+    Mutant(
+        "continuous backup builds on a shortened file",
+        "100",
+        "none of the later points can be restored",
+        (Edit("zkv/backup/points/chain_watch.py", "if sizes[name] != self._whole[name]:", "if False:"),),
+        tests=("tests/backup/test_chain_watch.py",),
+        seeds=0,
+        why="the simulator has no backup files",
     ),
     Mutant(
         "restore keeps the cached results of replaced documents",

@@ -232,7 +232,8 @@ def test_any_error_of_a_validator_reaches_only_its_own_caller(callers: Callers) 
     assert callers.raw.count_documents({"discount": 40}) == 3
 
 
-def test_search_for_a_duplicate_reads_as_the_caller_of_its_write(callers: Callers) -> None:
+@pytest.mark.parametrize(("role", "error"), [("manager", zkv.DocumentError), ("intern", zkv.InvalidRequest)])
+def test_search_for_a_duplicate_reads_as_the_caller_of_its_write(callers: Callers, role: str, error: type) -> None:
     class Ticket(BaseModel):
         id: int
         discount: Annotated[int, AfterValidator(within_limit)]
@@ -242,8 +243,10 @@ def test_search_for_a_duplicate_reads_as_the_caller_of_its_write(callers: Caller
         return tickets.update_one({"id": 0}, {"$set": {"code": number + 5}})
 
     callers.raw.insert_many([{"_id": 0, "discount": 0, "code": 0}, {"_id": 1, "discount": 40, "code": "07"}])
-    results = callers(renumber, ["clerk", "clerk", "manager"], Ticket, indexes=[zkv.Index("code", unique=True)])
-    assert [getattr(one, "code", None) for one in results] == [None, None, 11000]
+    results = callers(renumber, ["clerk", "clerk", role], Ticket, indexes=[zkv.Index("code", unique=True)])
+    assert [isinstance(one, zkv.ZkvError) for one in results] == [False, False, True]
+    assert isinstance(results[2], error)
+    assert role != "manager" or results[2].code == 11000
 
 
 def test_validator_rounds_as_its_caller(callers: Callers) -> None:

@@ -51,7 +51,7 @@ from zkv.documents.store.writing.row_operations import Change, NewMultikey
 from zkv.documents.store.writing.second_nulls import check_nulls
 from zkv.documents.store.writing.shared_commits import Sharing, commit_shared
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
-from zkv.errors import Conflict, NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
+from zkv.errors import Conflict, NoSuchTable, OutOfDiskSpace, QuotaExceeded, Timeout, TooLarge, Unavailable, ZkvError
 
 Documents = DocumentsById | FirstMatches | BatchDocuments
 Computed = tuple[list[Outcome], list[Change]]  # the outcomes of the first jobs, and their changes
@@ -207,6 +207,11 @@ class _Runner:
             if len(outcomes) == 1 or (isinstance(error, ZkvError) and error.effect != "none"):
                 raise
             raise self._with_fewer(1) from None  # the first job may add no data
+        except ZkvError as error:
+            is_shared_search = len(outcomes) > 1 and any(change.searches for change in changes)
+            if not is_shared_search or error.effect != "none" or isinstance(error, Timeout | Unavailable):
+                raise
+            raise self._with_fewer(1) from None  # the search for duplicates has asked the model of another job
         except Refused as refused:
             if refused.key and holds_id(refused.key) and first.names_one_id:
                 raise Interfered from None  # another client has inserted it

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 from typing import Annotated, Any
 
 import pytest
-from pydantic import AfterValidator, BaseModel, BeforeValidator, Field
+from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, model_validator
 
 import zkv
 from tests.documents.store.shop import USERS, Shop
@@ -267,3 +267,31 @@ def test_callers_with_different_variables_share_commits(callers: Callers, filter
     callers.raw.insert_many(stored(1, rank="older"))
     callers(lambda orders, n: orders.update_one(filter, {"$inc": {"count": 1}}), [str(n) for n in range(32)])
     assert (callers.raw.find_one()["count"], callers.commits) == (32, 2)
+
+
+@pytest.mark.parametrize("lacking", ["count", "state"])
+def test_sorted_claims_share_commits_if_documents_lack_a_constant_default(callers: Callers, lacking: str) -> None:
+    callers.raw.insert_many([one | {"count": one["_id"] % 3 - 1} for one in stored(40)])
+    callers.raw.update_many({"count": 0}, {"$unset": {lacking: 1}})
+
+    def claim(orders: Any, _: int) -> Any:
+        return orders.find_one_and_update({"state": "open"}, {"$set": {"state": "sold"}}, sort={"count": 1})
+
+    found = callers(claim, [str(n) for n in range(32)])
+    assert (sorted(one.count for one in found), callers.commits) == ([-1] * 14 + [0] * 13 + [1] * 5, 2)
+
+
+def test_sort_sees_a_default_as_the_hook_of_its_own_caller_sets_it(callers: Callers) -> None:
+    class Ranked(BaseModel):
+        id: int
+        author: str
+        rank: int = 1
+
+        @model_validator(mode="after")
+        def own_first(self) -> "Ranked":
+            self.rank = ranked(self.author)
+            return self
+
+    callers.raw.insert_many([{"_id": id, "author": role} for id, role in enumerate(sorted(ROLES))])
+    found = callers(lambda orders, n: orders.find_one_and_delete({}, sort={"rank": 1}), model=Ranked)
+    assert [one.author for one in found] == ROLES

@@ -19,7 +19,7 @@ from zkv.client.models.form_checks import FieldChecks
 from zkv.client.models.kinds import is_same_kind, rival_of, shared_names
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.renames import Renames, new_names, of_writes, renames_in
-from zkv.client.models.shapes import Field, Refused, Shape, converts_objects
+from zkv.client.models.shapes import Field, Refused, Shape, converts_objects, has_hooks
 from zkv.client.models.spellings import IN_ANY_DOCUMENT, may_begin, parse_text, with_parsed
 from zkv.client.models.stored_tests import (
     LOGICAL,
@@ -90,7 +90,8 @@ class ModelForm(Generic[M]):
 
     def reads(self, document: Document) -> bool:
         """Whether the document is a valid model."""
-        CURRENT.get().has_asked_model = True
+        meter = CURRENT.get()
+        meter.has_asked_model = meter.has_model_values = True
         try:
             self.mapping.read(document)
         except CodecError:
@@ -281,6 +282,10 @@ class ModelLens(FieldChecks):
         parts = [[name] for name in form.names] if paths is None else [path.split(".") for path in paths]
         super().__init__(mapping.values(), mapping.model, mapping.fields, parts, null_may_lack=null_may_lack)
         self.other_names = {name for field, _ in self.checks for name in field.other_names}
+        constants = [
+            one for one, _ in self.checks if one.is_constant and not (one.has_derived_default or one.other_names)
+        ]
+        self._constants = frozenset(() if has_hooks(mapping.model) else [one.stored for one in constants])
 
     def shown(self, document: Any) -> Any:
         """Return `as_read` of a document. One of another kind changes only in the fields that its own model shares."""
@@ -292,10 +297,14 @@ class ModelLens(FieldChecks):
 
         A field stays missing if its factory gives another value at each call.
         """
-        if failing := self.failing(document):
-            CURRENT.get().has_asked_model = True
+        if not (failing := self.failing(document)):
+            return document
+        meter = CURRENT.get()
+        meter.has_asked_model = True
         fields = [one for one in failing if (only is None or one.stored in only) and not self._varies(one, document)]
         read = self._read(document, fields) if fields else None
+        if read is None or any(one.stored in document or one.stored not in self._constants for one in failing):
+            meter.has_model_values = True
         return document | read if read else document
 
     def open_to_backfill(self, document: Document, shown: Document, names: Container[str]) -> frozenset[str]:

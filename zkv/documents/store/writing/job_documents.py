@@ -182,9 +182,9 @@ class FirstMatches:
     def _run(self, job: Job) -> Result | None:
         collation = self._matches.collation
         matches = self._query_of(job).compile_filter() if self._is_widened else self._matches.filter
-        is_foreign = job.may_see_otherwise(self._searcher)  # then neither the order nor a lack of matches is certain
-        if is_foreign and job.modification.query.sort:
-            return None
+        is_foreign = job.may_see_otherwise(self._searcher)  # then neither a match nor a lack of matches is certain
+        if is_foreign and job.modification.query.sort and self._searcher.meter.has_model_values:
+            return None  # nor is the order
         needs_test = self._is_widened or is_foreign
         found = next((one for one in each(self._found) if not needs_test or is_match(one, matches)), None)
         if found is None and (self._last is not None or is_foreign):

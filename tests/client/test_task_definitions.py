@@ -193,6 +193,18 @@ def test_each_id_of_a_document_is_a_key() -> None:
             task.key_of(Call((wrong,), {}, {}))
 
 
+def test_enum_that_is_a_text_keeps_the_key_of_earlier_producers() -> None:
+    class Depot(str, Enum):  # noqa: UP042
+        def __new__(cls, number: int, city: str) -> "Depot":
+            member = str.__new__(cls, city)
+            member._value_ = number
+            return member
+
+        NORTH = 1, "Oslo"
+
+    assert defined("def f(a): ...", key=lambda a: a, concurrency=1).key_of(Call((Depot.NORTH,), {}, {})) == "Oslo"
+
+
 def test_each_id_of_a_document_is_a_group() -> None:
     keys = CallKeys(lambda a: a, "f")
     for equal in EQUAL_IDS:

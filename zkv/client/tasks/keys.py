@@ -53,6 +53,8 @@ def _misfit(task: str, error: TypeError) -> InvalidRequest:
 
 def _text_of(value: Any) -> str:
     """Equal ids have one text, such as a time in two zones, or `Decimal("1.0")` and 1."""
+    if isinstance(value, Enum) and isinstance(value, str | int):  # it counts as that, even if its `value` differs
+        value = str.__str__(value) if isinstance(value, str) else int(value)
     if (text := id_as_text(value)) is not None:
         return text
     if isinstance(value, Enum):

@@ -25,7 +25,8 @@ def run_jobs(app: App | AsyncApp, *, raises: bool = True) -> int:
 
     That includes the jobs that they queue. A failed attempt counts as in a worker, and its error is then raised here,
     unless `raises` is False. Plain functions have no time limit. Dates follow the clock of this process.
-    A job does not see the caller's context variables, but those with which the app's last task or hook was declared.
+    A job does not see the caller's context variables, but those after pytest has imported the tests. Without pytest,
+    or after a later declaration, it sees those with which the app's last task or hook was declared.
     """
     jobs, ask = _DueJobs(app, raises=raises), app._tasks.blocking().ask
     loop = asyncio.Runner(loop_factory=asyncio.new_event_loop)

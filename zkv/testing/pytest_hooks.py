@@ -5,6 +5,7 @@ wider scope can begin and end during other tests, so it is isolated by itself if
 """
 
 import inspect
+import sys
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -67,7 +68,9 @@ class ClusterHooks:
             self._isolation().reconnect()
 
     def pytest_collection_finish(self, session: pytest.Session) -> None:
-        """Find the tests that use zkv's fixtures."""
+        """Find the tests that use zkv's fixtures, and keep the context variables of the imports for `run_jobs`."""
+        if definitions := sys.modules.get("zkv.client.tasks.definitions"):  # otherwise there is no app
+            definitions.note_end_of_imports()
         for test in session.items:
             fixtures = _fixtures_of(test)
             if own := {one.argname for one in fixtures if _module_of(one) == "zkv.testing.fixtures"}:

@@ -7,6 +7,7 @@ from contextvars import Context, copy_context
 from functools import cached_property
 from math import inf
 from typing import Any, TypeAlias, TypedDict
+from weakref import WeakSet
 
 from zkv.client.aio import AsyncClient
 from zkv.client.app_connections import AppConnection, AsyncAppConnection
@@ -44,11 +45,20 @@ class TaskArguments(TypedDict, total=False):
     may_drop: Collection[str]
 
 
+_apps: "WeakSet[AppTasks]" = WeakSet()
+
+
+def note_end_of_imports() -> None:
+    """Give the present context variables to the jobs that tests run for the existing apps."""
+    for app in list(_apps):
+        app._note_variables()
+
+
 class AppTasks:
     """The tasks and hooks of the app `name`.
 
     The app was made with `client`. `blocking` and `aio` return the connections of its two forms.
-    `variables` are the context variables at the last declaration. In a test, they stand for those after the imports.
+    `variables` are the context variables of jobs in a test: those at the last declaration or `note_end_of_imports`.
     """
 
     def __init__(
@@ -65,6 +75,7 @@ class AppTasks:
         self.by_name: dict[str, TaskDefinition] = {}
         self.hooks: list[Callable[[RunningJob], Any]] = []
         self.variables = Context()
+        _apps.add(self)
 
     def add(self, function: Callable[..., Any], arguments: TaskArguments) -> "TaskDefinition":
         """Register a task, or replace one that a notebook's cell defines again. Raises InvalidRequest."""

@@ -573,7 +573,7 @@ class Matches:
             return self._matching_ids(found)
         read, self._opened.passed = len(found) + self._opened.passed, 0
         self._count_read(read)
-        if self.plan.needs_filter and not (self._opened.as_indexed and self._is_matched_by_entries(found)):
+        if self.plan.needs_filter:
             page, found = found, self._matching(found)
             if 2 * self._examined >= READ_MIN and 2 * len(found) < read:
                 self._judge_page(page, read - len(page))
@@ -583,14 +583,6 @@ class Matches:
                 contest.add_page(read, self._opened.keys_examined - entries, len(found))
             found = self._progress.new(found)
         return with_scores(found, self._search) if self._search is not None and self._search.adds_score else found
-
-    def _is_matched_by_entries(self, found: Sequence[Stored]) -> bool:
-        """Whether the index has shown that all documents of the page match, so that the filter need not decode them."""
-        assert self._opened is not None
-        assert self.plan is not None
-        as_indexed, self._opened.as_indexed = self._opened.as_indexed, ()
-        is_as_stored = self._query.form is None and not self._state.is_in_transaction
-        return is_as_stored and self.plan.is_covered and found == as_indexed
 
     def _matching(self, found: Sequence[Stored]) -> Sequence[Stored]:
         filter = self._beside_ids if self._beside_ids is not None and self.plan is self._id_plan else self.filter

@@ -58,14 +58,12 @@ class OpenCollection:
     - `is_paged`: the query has a skip or a limit above 1, so its order must be the same for each of these.
     - `keys_examined`: the number of index entries that were read.
     - `passed`: the number of documents that a source has read but not returned.
-    - `as_indexed`: the last page of an index source, if none of its documents has changed since its entry was read.
     - `needs_moment`: a source sets it to False if its pages need not show one moment.
     """
 
     __slots__ = (
         "_catalogue",
         "_unchecked",
-        "as_indexed",
         "buckets",
         "collection",
         "found_in",
@@ -84,7 +82,6 @@ class OpenCollection:
         self.indexes: Sequence[Index] = ()
         self.keys_examined = 0
         self.passed = 0
-        self.as_indexed: Sequence[object] = ()
         self.is_confirmed = False
         self.is_paged = False
         self.needs_moment = True

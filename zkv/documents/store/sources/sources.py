@@ -6,7 +6,7 @@ Each page is confirmed by its bucket's index row, which is read with the page or
 from collections.abc import Mapping, Sequence
 from functools import partial
 from itertools import compress, filterfalse, takewhile
-from operator import attrgetter, getitem, itemgetter
+from operator import getitem, itemgetter
 from typing import Any, Final, NamedTuple, Protocol
 
 from zkv.core.client.scan import ScanPage, ScanRow
@@ -175,8 +175,6 @@ class IndexSource:
     """
 
     needs_only_ids = False
-    _scanned_version = 0  # the bucket had reached it when the entries of `_unread` were read; 0: unknown
-    _read_version = 0  # the newest of the documents so far
 
     def __init__(
         self,
@@ -231,23 +229,7 @@ class IndexSource:
         if not ids:
             yield from self._opened.check([self._bucket])
             return []
-        found = yield from self.read(ids)
-        if self._scanned_version and found:
-            self._compare_versions(found)
-        return found
-
-    def _compare_versions(self, found: list[Stored]) -> None:
-        """Set `as_indexed` if all of these documents were written before their entries were read.
-
-        Versions compare only within one shard. An index that has become multikey can list a document that is no match.
-        """
-        opened = self._opened
-        if opened.collection.has_roots or set(map(attrgetter("bucket"), found)) != {self._bucket}:
-            return
-        newest = max(map(attrgetter("row.version"), found))
-        self._read_version = max(self._read_version, newest)
-        if newest <= self._scanned_version and all(index in opened.collection.indexes for index in opened.indexes):
-            opened.as_indexed = found
+        return (yield from self.read(ids))
 
     @property
     def can_skip(self) -> bool:
@@ -306,10 +288,6 @@ class IndexSource:
             for place, one in enumerate(self._ranges[: limits.RANGES_AT_ONCE])
         ]
         pages = yield from self.run_all(reads)
-        # A small read can get the answers of its last attempt, which have no order. An heir can hold entries back.
-        if len(self._seen) > limits.MOMENT_ROWS and type(self) is IndexSource:
-            newest = max(map(itemgetter(1), pages[0].rows), default=0) if len(pages) == 1 else 0
-            self._scanned_version = max(newest, self._read_version)
         ids: list[bytes] = []
         for page in pages:
             ids += self._new_ids(self._ranges[0][0], page)

@@ -99,6 +99,10 @@ def test_whole_documents_are_the_read_models(sales: Any) -> None:
         ({"$literal": {"price": Decimal(1), "place": Place(town="Oslo")}}, {"price": Decimal(1), "place": OSLO}),
         ({"$sum": "$discount"}, Decimal(0)),
         ({"$add": ["$took", timedelta(seconds=30)]}, timedelta(minutes=2)),
+        ({"$sum": {"$cond": [True, "$took", 0]}}, timedelta(seconds=90)),
+        ({"$add": [{"$divide": ["$took", 60]}, {"$size": "$stops"}]}, 3.5),
+        ({"$dateAdd": {"startDate": "$at", "unit": "second", "amount": {"$multiply": ["$took", 0]}}}, NOON),
+        ({"$zip": {"inputs": ["$stops", [1, 2]]}}, [[ROME, 1], [OSLO, 2]]),
         ({"$eq": ["$tenant", str(TENANT)]}, True),
         ({"$eq": ["$place", Place(town="Oslo")]}, True),
         ({"$eq": ["$place", OSLO]}, True),
@@ -223,6 +227,12 @@ def test_a_name_that_the_documents_lack_is_refused(sales: Any, pipeline: Any) ->
         {"$unionWith": "things"},
         {"$redact": "$$DESCEND"},
         {"$set": {"end": {"$add": ["$at", "$took"]}}},
+        {"$set": {"end": {"$add": [{"$ifNull": ["$at", "$due"]}, timedelta(days=30)]}}},
+        {"$set": {"end": {"$add": ["$at", {"$ifNull": ["$took", 0]}]}}},
+        {"$set": {"end": {"$add": ["$at", {"$multiply": ["$took", 2]}]}}},
+        {"$set": {"end": {"$subtract": ["$$NOW", {"$abs": {"$divide": ["$took", 2]}}]}}},
+        {"$set": {"longer": {"$max": [{"$subtract": ["$at", "$due"]}, "$took"]}}},
+        {"$set": {"late": {"$cond": ["$place", {"$subtract": ["$at", "$due"]}, timedelta(0)]}}},
         {"$set": {"end": {"$add": [{"$toDate": "$at"}, timedelta(hours=1)]}}},
         {"$match": {"$expr": {"$gt": [{"$subtract": ["$at", "$due"]}, timedelta(hours=1)]}}},
     ],
@@ -231,6 +241,15 @@ def test_a_name_that_the_documents_lack_is_refused(sales: Any, pipeline: Any) ->
 def test_what_has_no_exact_translation_is_refused_with_the_advice_to_use_raw(sales: Any, stage: Any) -> None:
     with pytest.raises(zkv.CodecError, match="`raw`"):
         sales.aggregate([stage])
+
+
+def test_a_timedelta_is_not_added_to_a_field_that_can_be_a_date() -> None:
+    @dataclass
+    class Event:
+        at: Any
+
+    with pytest.raises(zkv.CodecError, match="stored as seconds"):
+        holding(Event, {"at": NOON}).aggregate([{"$set": {"end": {"$add": ["$at", timedelta(hours=1)]}}}])
 
 
 @dataclass

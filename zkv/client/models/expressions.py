@@ -42,6 +42,14 @@ _RANKING: Final = ("$top", "$bottom", "$topN", "$bottomN")
 _IGNORING_NAMES: Final = ("$size", "$isArray", "$type", "$and", "$or", "$not", "$toBool", "$bsonSize")
 _RENAMED_DEPTH_MAX: Final = 16  # a model can contain itself
 _TIMEDELTA: Final = Shape(timedelta)
+_KNOWN_VARIABLES: Final = {"REMOVE": NOTHING, "NOW": Shape(datetime)}
+
+
+class _Scaled(float):
+    """A product or quotient of a timedelta. Only the caller knows whether its unit is still the second."""
+
+
+_SCALED: Final = Shape(_Scaled)
 
 
 class Term(NamedTuple):
@@ -78,7 +86,7 @@ class Expressions(Translation):
             return self._field(given)
         if isinstance(given, list | tuple):
             items = _aligned([self.term(one) for one in given])
-            return Term([one.spec for one in items], ArrayShape(_shape_of(items)))
+            return Term([one.spec for one in items], ArrayShape(joined([one.shape for one in items])))
         if not isinstance(given, Mapping):
             return self._constant(given)
         if is_operation(given):
@@ -127,7 +135,7 @@ class Expressions(Translation):
         return Expressions(self._mapping, self._variables, parses=False).term(expression).spec
 
     def _compared(self, value: Any, shape: Shape, place: str, operator: str = "$eq") -> Any:
-        if isinstance(value, timedelta) and shape is ANY:
+        if isinstance(value, timedelta) and shape in (ANY, _SCALED):
             raise _unknown_unit()
         return super()._compared(value, shape, place, operator)
 
@@ -137,7 +145,7 @@ class Expressions(Translation):
     def _field(self, given: str) -> Term:
         if given.startswith("$$"):
             variable, *names = given[2:].split(".")
-            stored, shape = ["$" + variable], self._variables.get(variable, NOTHING if variable == "REMOVE" else ANY)
+            stored, shape = ["$" + variable], self._variables.get(variable, _KNOWN_VARIABLES.get(variable, ANY))
         else:
             stored, shape, names = [], self.document, given[1:].split(".")
         for name in names:
@@ -159,12 +167,16 @@ class Expressions(Translation):
         elif name == "$sortArray" or name in _SOME_ITEMS:
             spec, shape = self._of_input(argument)
         elif isinstance(argument, Mapping) and not is_operation(argument) and name not in _SELECTING:
-            spec, shape = {key: _renamed(self.term(one)).spec for key, one in argument.items()}, ANY
+            spec, shape = {key: self._argument(one) for key, one in argument.items()}, ANY
         else:
             is_list = isinstance(argument, list | tuple)
             operands, shape = self._operands(name, argument if is_list else [argument])
             spec = [one.spec for one in operands] if is_list else operands[0].spec
         return Term({name: spec}, shape)
+
+    def _argument(self, given: Any) -> Any:
+        """Translate a named argument. A list stays one, because `$zip` takes no expression in its place."""
+        return list(map(self._argument, given)) if isinstance(given, list | tuple) else _renamed(self.term(given)).spec
 
     def _operands(self, name: str, given: Sequence[Any]) -> tuple[list[Term], Shape]:
         """Translate the operands of an operator that takes a list, and return the shape of its result."""
@@ -189,7 +201,7 @@ class Expressions(Translation):
             return terms
         at = constants[0]
         other = self.term(given[1 - at])
-        shape = other.shape if self._parses or other.shape is ANY else Shape(Any)
+        shape = other.shape if self._parses or other.shape in (ANY, _SCALED) else Shape(Any)
         if name == "$in" and at == 1 and isinstance(given[1], list | tuple | set | frozenset):
             stored = [self._compared(one, shape, name) for one in given[1]]
         else:
@@ -298,20 +310,28 @@ def _specs(terms: Mapping[str, Term]) -> Document:
 
 
 def _shape_of(terms: Sequence[Term]) -> Shape:
-    return joined([one.shape for one in terms])
+    """Return the shape of a result that is one of these. Beside a timedelta, a number such as 0 counts seconds."""
+    shapes = [one.shape for one in terms]
+    _require_one_unit(shapes)
+    shape = joined(shapes)
+    return _TIMEDELTA if {kind for kind, _ in shape.options} - {int, float} == {timedelta} else shape
 
 
 def _number_shape(name: str, operands: list[Shape]) -> Shape:
     kinds = {one.only for one in operands}
-    if name in _ADDING and timedelta in kinds:
+    if name in _ADDING:
         _require_one_unit(operands)
-        return _TIMEDELTA
-    return DECIMAL if name == "$toDecimal" or (Decimal in kinds and kinds.isdisjoint((date, datetime))) else ANY
+        if timedelta in kinds:
+            return _TIMEDELTA
+    if name == "$toDecimal" or (Decimal in kinds and kinds.isdisjoint((date, datetime))):
+        return DECIMAL
+    return ANY if kinds.isdisjoint((timedelta, _Scaled)) else _SCALED
 
 
 def _require_one_unit(operands: list[Shape]) -> None:
-    is_time = [one is ANY or one.only in (date, datetime) for one in operands]
-    if any(is_time) and any(one.only is timedelta for one in operands):
+    kinds = {kind for one in operands for kind, _ in one.options}
+    has_date, has_open_unit = not kinds.isdisjoint((date, datetime)), not kinds.isdisjoint((object, _Scaled))
+    if (timedelta in kinds and (has_date or has_open_unit)) or (_Scaled in kinds and has_date):
         raise _unknown_unit()
 
 

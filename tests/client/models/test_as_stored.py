@@ -130,3 +130,9 @@ def test_read_with_a_hint_builds_a_ttl_index() -> None:
     accounts = opened(Shop(), [zkv.Index("seen", expireAfterSeconds=60)], as_stored=False)
     accounts.raw.insert_one({"_id": 1})
     assert accounts.find().to_list() == accounts.find(hint="seen_1").to_list() == [Account(id=1)]
+
+
+def test_page_with_a_hint_builds_a_ttl_index() -> None:
+    accounts = opened(Shop(), [zkv.Index("seen", expireAfterSeconds=60)], as_stored=False)
+    accounts.raw.insert_one({"_id": 1})
+    assert accounts.find(hint="seen_1").page(5).items == [Account(id=1)]

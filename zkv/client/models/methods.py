@@ -267,7 +267,7 @@ class ModelMethods(Generic[M]):
         self, filter: Spec | None, sort: SortSpec | None, hint: str | Spec | None, **options: Any
     ) -> Steps[Page[M]]:
         """Return one page of a query."""
-        plain = yield from self._plain()
+        plain = yield from self._plain(has_hint=hint is not None)
         query = self._filter({} if filter is None else filter)
         page = yield from plain.page(query, None, sort=self._order(sort), hint=self._hint(hint), **options)
         return Page([self._mapping.read(one) for one in each(page.items)], page.next)

@@ -133,6 +133,36 @@ def test_condition_that_rejects_nothing_gets_no_index(
     assert "add a condition" in message
 
 
+@pytest.mark.parametrize(
+    "filter",
+    [
+        {"name": re.compile(r"^n.*x")},
+        {"name": {"$regex": "^nx?y*z"}},
+        {"pets": {"$elemMatch": {"legs": {"$gte": 0}, "name": {"$regex": "x"}}}},
+    ],
+)
+def test_part_of_a_condition_that_rejects_nothing_gets_no_index(
+    users: zkv.Collection, caplog: Log, filter: Any
+) -> None:
+    users.find_one(filter)
+    (message,) = caplog.messages
+    assert "add a condition" in message
+
+
+@pytest.mark.parametrize("has_plain_index", [False, True])
+def test_advised_index_has_the_collation_of_the_query(
+    users: zkv.Collection, caplog: Log, has_plain_index: bool
+) -> None:
+    any_case = {"locale": "en", "strength": 2}
+    if has_plain_index:
+        users.create_index("name")
+    users.find({"name": "N7"}, collation=any_case).to_list()
+    (message,) = caplog.messages
+    assert message.endswith("an index on [('name', 1)] with the query's collation would help")
+    users.create_index("name", name="any_case", collation=any_case)
+    assert counts(users.find({"name": "N7"}, collation=any_case).explain()) == (1, 1)
+
+
 def test_queries_that_need_what_they_read_are_not_logged(users: zkv.Collection, caplog: Log) -> None:
     users.find(sort="name").to_list()
     users.count_documents({"age": {"$gt": 150}})

@@ -25,9 +25,10 @@ class _Use(IntEnum):
 
 
 class SlowQuery(NamedTuple):
-    """A query that has ended. `indexes` has the key patterns of the indexes of its collection.
+    """A query that has ended. `indexes` has the key patterns of its collection's indexes that have its collation.
 
-    `has_avoidable_reads`: many of its documents have failed a condition that an index can serve, or its limit.
+    - `has_avoidable_reads`: many of its documents have failed a condition that an index can serve, or its limit.
+    - `has_own_collation`: its collation is not the one that a new index gets by default.
     """
 
     collection: str
@@ -38,6 +39,7 @@ class SlowQuery(NamedTuple):
     returned: int
     indexes: Sequence[Spec]
     has_avoidable_reads: bool
+    has_own_collation: bool
 
     @property
     def shape(self) -> str:
@@ -51,7 +53,8 @@ class SlowQuery(NamedTuple):
         keys = _helpful_keys(self.filter, self.sort) if self.has_avoidable_reads else []
         missing = [str(key) for key in keys if not any(_begins_with(index, key) for index in self.indexes)]
         if missing:
-            return f"an index on {' and one on '.join(dict.fromkeys(missing))} would help"
+            collated = " with the query's collation" if self.has_own_collation else ""
+            return f"an index on {' and one on '.join(dict.fromkeys(missing))}{collated} would help"
         if 2 * self.skip > self.read:
             return "filter for the values after the last page instead of using `skip`"
         return "add a condition that an index can serve; `explain()` shows the plan"
@@ -63,14 +66,20 @@ def indexable(filter: Spec) -> Spec:
     for name, condition in filter.items():
         if name == "$and" or (name == "$or" and (_uses({name: condition}) or not _uses(filter))):
             served[name] = list(map(indexable, condition))
-        elif name.startswith("$"):
-            continue
-        elif not _has_operators(condition):
-            served |= {name: condition} if any(_uses_of_field(name, condition)) else {}
-        else:
-            tests = {one: operand for one, operand in condition.items() if _serves(name, one, condition)}
-            served |= {name: tests} if tests else {}
+        elif not name.startswith("$") and (tests := _indexable_tests(name, condition)):
+            served[name] = tests
     return served
+
+
+def _indexable_tests(path: str, condition: Any) -> Spec:
+    """Return as much of the condition on a field as an index serves."""
+    condition = _with_operator(condition)
+    tests = {one: operand for one, operand in condition.items() if _serves(path, one, condition)}
+    if "$regex" in tests:
+        tests["$regex"] = _prefix(tests["$regex"], None)
+    if inner := tests.get("$elemMatch"):
+        tests["$elemMatch"] = _indexable_tests(path, inner) if _has_operators(inner) else indexable(inner)
+    return tests
 
 
 def _serves(path: str, operator: str, condition: Spec) -> bool:
@@ -131,12 +140,11 @@ def _uses_of_clause(name: str, condition: Any) -> Iterator[tuple[str, _Use]]:
 
 
 def _uses_of_field(path: str, condition: Any) -> Iterator[tuple[str, _Use]]:
-    if not _has_operators(condition):
-        condition = {"$regex" if isinstance(condition, Regex | re.Pattern) else "$eq": condition}
+    condition = _with_operator(condition)
     for operator, operand in condition.items():
         if operator in ("$eq", "$in", "$all") or (operator == "$exists" and not operand):
             yield path, _Use.EQUALITY
-        elif operator in _RANGES or (operator == "$regex" and _is_prefix(operand, condition.get("$options"))):
+        elif operator in _RANGES or (operator == "$regex" and _prefix(operand, condition.get("$options"))):
             yield path, _Use.RANGE
         elif operator == "$elemMatch" and _has_operators(operand):
             yield from _uses_of_field(path, operand)
@@ -144,10 +152,17 @@ def _uses_of_field(path: str, condition: Any) -> Iterator[tuple[str, _Use]]:
             yield from ((f"{path}.{inner}", use) for inner, use in _uses(operand).items())
 
 
-def _is_prefix(regex: Any, options: object) -> bool:
-    """Whether all matches of a regular expression begin with the same text."""
+def _with_operator(condition: Any) -> Any:
+    if _has_operators(condition):
+        return condition
+    return {"$regex" if isinstance(condition, Regex | re.Pattern) else "$eq": condition}
+
+
+def _prefix(regex: Any, options: object) -> str:
+    """Return the beginning of a regular expression that names the first text of all its matches, if it has one."""
     has_options = options or getattr(regex, "flags", 0) & (re.IGNORECASE | re.MULTILINE)
-    return not has_options and re.match(r"\^\w", str(getattr(regex, "pattern", regex))) is not None
+    found = re.match(r"\^\w[^\\.^$*+?{[|()]*(?![*?{])", str(getattr(regex, "pattern", regex)))
+    return found[0] if found and not has_options else ""
 
 
 def _has_operators(condition: object) -> bool:

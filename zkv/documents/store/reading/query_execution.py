@@ -339,13 +339,13 @@ class Matches:
 
     def _report_slow(self, collection: Collection) -> None:
         if (report := self._state.environment().report_slow) is not None:
-            query, keys = self._query, [{"_id": 1}, *(index.key_pattern for index in collection.indexes)]
-            name = str(self._namespace)
+            query, name = self._query, str(self._namespace)
+            keys = [{"_id": 1}, *(one.key_pattern for one in collection.indexes if one.collation == query.collation)]
             is_avoidable = self._gain is not None and self._gain.is_worthwhile(self._examined)
             if self._sorted is not None and query.limit:  # an index in that order would stop at the limit
                 is_avoidable = is_avoidable or self._matched >= 2 * (query.skip + query.limit)
-            counts = (query.skip, self._examined, self._found)
-            report(SlowQuery(name, query.filter, query.given_sort, *counts, keys, is_avoidable))
+            counts, is_collated = (query.skip, self._examined, self._found), query.collation != collection.collation
+            report(SlowQuery(name, query.filter, query.given_sort, *counts, keys, is_avoidable, is_collated))
 
     def _judge_page(self, read: Sequence[Stored], discarded: int) -> None:
         """Note what an index would have spared of a page in which few documents match."""

@@ -3,8 +3,10 @@
 The library `bson` does each conversion, so the store gets the values that a driver with these options would send.
 """
 
-from collections.abc import Mapping
+import re
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from datetime import datetime
 from typing import Any, Final, TypeVar
 
 import bson
@@ -16,10 +18,11 @@ from zkv.documents.store.layout.bson_codec import Document, decode, encode, enco
 from zkv.errors import Effect
 
 T = TypeVar("T")
+_SCALARS: Final = frozenset((str, int, float, bool, bytes, datetime, bson.ObjectId, type(None)))
 
 
 class PythonTypes:
-    """Converts between the values of a caller and those of the store. Without `options`, they are the same."""
+    """Converts between the values of a caller and those of the store. Without `options`, only patterns differ."""
 
     def __init__(self, options: "CodecOptions[Any] | None" = None) -> None:
         if options is not None:
@@ -35,10 +38,17 @@ class PythonTypes:
         """Return a caller's document as `DocumentStore.insert` takes it. Raises DocumentError."""
         return document if self._options is None else encode_with(document, self._options)
 
-    def given(self, value: T) -> T:
-        """Convert a caller's filter, update or other argument. Raises DocumentError."""
+    def given(self, value: T, searches: object = None) -> T:
+        """Convert a caller's filter, update or other argument. Raises DocumentError.
+
+        `searches` has the parts of the value in which a pattern can search strings. None stands for all.
+        """
         if self._options is not None:
             value = decode(encode_with({"": value}, self._options))[""]
+        else:
+            with suppress(RecursionError):  # the store refuses such a value
+                if _has_pattern((searches or value,)):  # the store searches only by a Regex, as a driver sends it
+                    value = decode(encode({"": value}))[""]
         return value
 
     def returned(self, value: T, effect: Effect = "none") -> T:
@@ -76,3 +86,21 @@ def _require_supported(options: object) -> None:
 
 
 DEFAULT_TYPES: Final = PythonTypes()
+
+
+def _has_pattern(values: Iterable[Any]) -> bool:
+    """Whether one of the values is or contains a result of `re.compile`."""
+    for value in values:
+        if type(value) in _SCALARS:
+            continue
+        if isinstance(value, (list, tuple)):
+            inner: Iterable[Any] = value
+        elif isinstance(value, (dict, Mapping)):
+            inner = value.values()
+        elif isinstance(value, re.Pattern):
+            return True
+        else:
+            continue
+        if not _SCALARS.issuperset(map(type, inner)) and _has_pattern(inner):
+            return True
+    return False

@@ -45,13 +45,6 @@ _TIMEDELTA: Final = Shape(timedelta)
 _KNOWN_VARIABLES: Final = {"REMOVE": NOTHING, "NOW": Shape(datetime)}
 
 
-class _Scaled(float):
-    """A product or quotient of a timedelta. Only the caller knows whether its unit is still the second."""
-
-
-_SCALED: Final = Shape(_Scaled)
-
-
 class Term(NamedTuple):
     """A translated expression, and the shape of its values."""
 
@@ -135,7 +128,7 @@ class Expressions(Translation):
         return Expressions(self._mapping, self._variables, parses=False).term(expression).spec
 
     def _compared(self, value: Any, shape: Shape, place: str, operator: str = "$eq") -> Any:
-        if isinstance(value, timedelta) and shape in (ANY, _SCALED):
+        if isinstance(value, timedelta) and shape is ANY:
             raise _unknown_unit()
         return super()._compared(value, shape, place, operator)
 
@@ -201,7 +194,7 @@ class Expressions(Translation):
             return terms
         at = constants[0]
         other = self.term(given[1 - at])
-        shape = other.shape if self._parses or other.shape in (ANY, _SCALED) else Shape(Any)
+        shape = other.shape if self._parses or other.shape is ANY else Shape(Any)
         if name == "$in" and at == 1 and isinstance(given[1], list | tuple | set | frozenset):
             stored = [self._compared(one, shape, name) for one in given[1]]
         else:
@@ -321,23 +314,21 @@ def _number_shape(name: str, operands: list[Shape]) -> Shape:
     kinds = {one.only for one in operands}
     if name in _ADDING:
         _require_one_unit(operands)
-        if timedelta in kinds:
-            return _TIMEDELTA
-    if name == "$toDecimal" or (Decimal in kinds and kinds.isdisjoint((date, datetime))):
-        return DECIMAL
-    return ANY if kinds.isdisjoint((timedelta, _Scaled)) else _SCALED
+    is_ratio = name == "$divide" and [one.only for one in operands[1:]] == [timedelta]
+    if timedelta in kinds and name != "$toDecimal" and not is_ratio:  # as in Python
+        return _TIMEDELTA
+    return DECIMAL if name == "$toDecimal" or (Decimal in kinds and kinds.isdisjoint((date, datetime))) else ANY
 
 
 def _require_one_unit(operands: list[Shape]) -> None:
     kinds = {kind for one in operands for kind, _ in one.options}
-    has_date, has_open_unit = not kinds.isdisjoint((date, datetime)), not kinds.isdisjoint((object, _Scaled))
-    if (timedelta in kinds and (has_date or has_open_unit)) or (_Scaled in kinds and has_date):
+    if timedelta in kinds and not kinds.isdisjoint((date, datetime, object)):
         raise _unknown_unit()
 
 
 def _unknown_unit() -> Refused:
     what = "a timedelta is stored as seconds, but arithmetic with dates counts milliseconds"
-    return Refused(what, f"use $dateAdd or $dateDiff with a number, or {USE_RAW}")
+    return Refused(what, f"divide it by a timedelta to get a number for $dateAdd or $dateDiff, or {USE_RAW}")
 
 
 def _aligned(terms: list[Term]) -> list[Term]:

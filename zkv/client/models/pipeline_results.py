@@ -2,9 +2,12 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from datetime import timedelta
 from decimal import Decimal
 from functools import cache, lru_cache, partial
 from typing import Any, Final
+
+from bson import Decimal128
 
 from zkv.client.models.building import by_either_library
 from zkv.client.models.computed_shapes import as_object, document_shape, item_of
@@ -14,6 +17,7 @@ from zkv.client.models.pipelines import translated
 from zkv.client.models.shapes import ANY, Shape
 from zkv.documents.methods import Spec
 from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.values.decimals import as_decimal
 
 _PLANS_MAX: Final = 1_024  # the keys of a dict can make any number
 _mapping_of: Final[Callable[..., ModelMapping[Any]]] = lru_cache(256)(ModelMapping)
@@ -78,6 +82,8 @@ class ModelPipeline:
             return partial(self._object if issubclass(kind, dict) else self._array, shape)
         if shape.only is Decimal and issubclass(kind, int) and kind is not bool:  # the sum of no values is the int 0
             return Decimal
+        if shape.only is timedelta and issubclass(kind, Decimal128):  # a product with a Decimal
+            return lambda seconds: timedelta(seconds=float(as_decimal(seconds)))
         if kind is str and not shape.choices and shape.only not in (str, object):
             return partial(_parsed, shape.only)
         return self._loader.converter(shape, kind)

@@ -163,6 +163,12 @@ def test_advised_index_has_the_collation_of_the_query(
     assert counts(users.find({"name": "N7"}, collation=any_case).explain()) == (1, 1)
 
 
+def test_pattern_under_a_collation_gets_no_index(users: zkv.Collection, caplog: Log) -> None:
+    users.find({"name": {"$regex": "^n77"}}, collation={"locale": "en"}).to_list()
+    (message,) = caplog.messages
+    assert "add a condition" in message
+
+
 def test_queries_that_need_what_they_read_are_not_logged(users: zkv.Collection, caplog: Log) -> None:
     users.find(sort="name").to_list()
     users.count_documents({"age": {"$gt": 150}})

@@ -60,25 +60,26 @@ class SlowQuery(NamedTuple):
         return "add a condition that an index can serve; `explain()` shows the plan"
 
 
-def indexable(filter: Spec) -> Spec:
-    """Return the conditions of a filter that the advised indexes serve."""
+def indexable(filter: Spec, is_collated: bool) -> Spec:
+    """Return the conditions of a filter that the advised indexes serve. Under a collation they serve no pattern."""
     served: dict[str, Any] = {}
     for name, condition in filter.items():
         if name == "$and" or (name == "$or" and (_uses({name: condition}) or not _uses(filter))):
-            served[name] = list(map(indexable, condition))
-        elif not name.startswith("$") and (tests := _indexable_tests(name, condition)):
+            served[name] = [indexable(one, is_collated) for one in condition]
+        elif not name.startswith("$") and (tests := _indexable_tests(name, condition, is_collated)):
             served[name] = tests
     return served
 
 
-def _indexable_tests(path: str, condition: Any) -> Spec:
+def _indexable_tests(path: str, condition: Any, is_collated: bool) -> Spec:
     """Return as much of the condition on a field as an index serves."""
     condition = _with_operator(condition)
     tests = {one: operand for one, operand in condition.items() if _serves(path, one, condition)}
-    if "$regex" in tests:
-        tests["$regex"] = _prefix(tests["$regex"], None)
+    if (regex := tests.pop("$regex", None)) is not None and not is_collated:
+        tests["$regex"] = _prefix(regex, None)
     if inner := tests.get("$elemMatch"):
-        tests["$elemMatch"] = _indexable_tests(path, inner) if _has_operators(inner) else indexable(inner)
+        served = _indexable_tests(path, inner, is_collated) if _has_operators(inner) else indexable(inner, is_collated)
+        tests["$elemMatch"] = served
     return tests
 
 

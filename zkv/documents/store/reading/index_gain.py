@@ -22,7 +22,8 @@ class IndexGain:
 
     @cached_property
     def _filter(self) -> Filter:
-        return self._query._replace(filter=indexable(self._query.filter)).compile_filter()
+        served = indexable(self._query.filter, self._query.collation is not None)
+        return self._query._replace(filter=served).compile_filter()
 
     def add_page(self, page: Sequence[Stored], discarded: int) -> None:
         """Count a page before its filter. `discarded` more have failed a prefilter, which tests such conditions."""

@@ -53,7 +53,7 @@ def on_zkv(stack: ExitStack, stored: list[Invoice]) -> Pages:
         "top": lambda: _sums(invoices.raw.aggregate(TOP)),
         "unindexed": lambda: invoices.count_documents({"customer": 5, "state": data.State.OPEN}),
         "export": lambda: invoices.find({"account": 1}, sort=NEWEST).to_list(),
-        "trips": lambda: loop.run(trips.find().to_list()),
+        "trips": lambda: loop.get_loop().run_until_complete(trips.find().to_list()),  # `run` calls repr on the result
         "check": lambda: (checked.name, second.migrate(check=True).passed),
         "insert": insert,
     }

@@ -283,9 +283,12 @@ CONTINUED = {
 }
 
 
-def continue_format_8(clients: Clients) -> dict[str, object]:
-    """This changes the stored state, so a new archive records CONTINUED instead."""
-    library, old = Library(clients.native, "computed again"), OldLibrary(clients.native)
+def continue_format_8(clients: Clients, of_old_release: zkv.Client) -> dict[str, object]:
+    """This changes the stored state, so a new archive records CONTINUED instead.
+
+    The old release has its own client, because the models of one client are two kinds of document.
+    """
+    library, old = Library(clients.native, "computed again"), OldLibrary(of_old_release)
     books, found = library.books, {}
     found["cached, another type"] = library.other_blurb(2)
     library.older_blurb.invalidate(3)
@@ -336,7 +339,9 @@ def read(cluster: Cluster, clients: Clients) -> dict[str, str]:
 
 def describe(cluster: Cluster, clients: Clients) -> dict[str, str]:
     """What `read` gives, and what going on with the data gives."""
-    found = read(cluster, clients) | {name: repr(value) for name, value in continue_format_8(clients).items()}
+    found = read(cluster, clients)
+    with cluster.client(timeout_s=60) as second:
+        found |= {name: repr(value) for name, value in continue_format_8(clients, second).items()}
     return found | stored.digests(stored_app.continue_format_7(cluster, clients))
 
 

@@ -15,7 +15,7 @@ from zkv.cli.units import Duration, Size
 
 # How the name, placeholder or help of an option shows that it is a duration or a size.
 MEASURE = re.compile(r"\b(time|timeout|duration|long|seconds|ms|hours|ttl|size|bytes|[kmg]i?b)\b", re.IGNORECASE)
-NOT_MEASURES = {"bench --rate", "scan --page-size", "restore --to", "worker --concurrency"}
+NOT_MEASURES = {"bench --rate", "scan --page-size", "restore --to", "backups verify --to", "worker --concurrency"}
 
 
 def commands(command: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Any]]:

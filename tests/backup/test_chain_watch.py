@@ -52,3 +52,11 @@ def test_chain_is_continued_only_with_the_key_of_its_full_backup(tmp_path):
     ChainWatch(open_location(str(tmp_path), [OTHER_KEY, KEY])).check(SECOND, saves_total=False)
     with pytest.raises(InvalidRequest, match="another key"):
         ChainWatch(open_location(str(tmp_path), [OTHER_KEY])).check(SECOND, saves_total=False)
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_writer_finds_a_cut_before_it_has_saved_a_total(tmp_path, name):
+    watch = written(tmp_path, ())
+    os.truncate(tmp_path / name, len(saved()) - 1)
+    with pytest.raises(InvalidRequest, match="bytes instead of"):
+        watch.check(SECOND, saves_total=False)

@@ -152,6 +152,12 @@ class NoSuchTable(ZkvError):
     advice = "create it with `zkv table create NAME`, or see `zkv tables`"
 
 
+class NoSuchTenant(ZkvError):
+    """The tenant was not created, or was dropped."""
+
+    advice = "create it with `app.tenants.create`, or see `zkv tenants list APP`"
+
+
 class TableExists(ZkvError):
     """A table of that name exists with other settings, or another caller created it."""
 

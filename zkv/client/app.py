@@ -17,6 +17,8 @@ from zkv.client.tasks.decorators import TaskDecorator
 from zkv.client.tasks.definitions import AppTasks, Hook
 from zkv.client.tasks.handles import JobHandle
 from zkv.client.tasks.selection import JobSelection, paused_queues, set_paused
+from zkv.client.tenants.context import TenantBlock, TenantName
+from zkv.client.tenants.directory import Tenants
 from zkv.client.transaction import Transaction
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.codecs import AnyCodec, Codec
@@ -119,6 +121,18 @@ class App:
         - `may_drop`: names of removed parameters and fields. A job with any other unknown one waits for another worker.
         """
         return TaskDecorator(self._tasks, {})
+
+    @property
+    def tenants(self) -> Tenants:
+        """Creates, lists and drops the tenants of this app. See docs/guides/tenants.md."""
+        return Tenants(self._name, self._connection)
+
+    def tenant(self, name: TenantName) -> TenantBlock:
+        """Return a block in which the parts that are `per_tenant` are those of one tenant: `with app.tenant("acme"):`.
+
+        This sends no request. The first use of such a part raises NoSuchTenant if the tenant does not exist.
+        """
+        return TenantBlock(self._name, name)
 
     def around_job(self, hook: H) -> H:
         """Decorate a generator that gets each RunningJob, and yields once while it runs. It cannot suppress an error.

@@ -13,6 +13,7 @@ from zkv.client.lazy import require_allowed
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.durations import Duration
 from zkv.core.client.request import KeyRequest, Request
+from zkv.core.client.tenants.tenant import KnownTenants
 from zkv.core.formats import apps
 
 if TYPE_CHECKING:
@@ -37,7 +38,16 @@ class _Connection(Generic[C]):
         self.client = client
         self._start = start
         self._started: int | None = None  # the client's connection on which the start has succeeded
+        self._tenants: tuple[int | None, KnownTenants] = None, KnownTenants()
         _connections.add(self)
+
+    @property
+    def known_tenants(self) -> KnownTenants:
+        """The tenant rows that were read on the client's present connection. Another one can reach another cluster."""
+        connection, (read_on, known) = self.client._connection, self._tenants
+        if read_on != connection:
+            self._tenants = connection, (known := KnownTenants())
+        return known
 
     def knows_table(self) -> bool:
         """Whether the client has a shard map with the table of apps. This sends no request."""

@@ -21,6 +21,8 @@ from zkv.client.tasks.decorators import AsyncTaskDecorator
 from zkv.client.tasks.definitions import AppTasks, Hook
 from zkv.client.tasks.handles import AsyncJobHandle
 from zkv.client.tasks.selection import AsyncJobSelection, paused_queues, set_paused
+from zkv.client.tenants.context import TenantBlock, TenantName
+from zkv.client.tenants.directory import AsyncTenants
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.codecs import AnyCodec, Codec
 from zkv.core.client.durations import Duration
@@ -98,6 +100,14 @@ class AsyncApp:
     def task(self) -> AsyncTaskDecorator:
         """The decorator that makes an `AsyncTask` of a function or coroutine. It has the options of `App.task`."""
         return AsyncTaskDecorator(self._tasks, {})
+
+    @property
+    def tenants(self) -> AsyncTenants:
+        """Creates, lists and drops the tenants of this app."""
+        return AsyncTenants(self._name, self._connection)
+
+    def tenant(self, name: TenantName) -> TenantBlock:
+        return TenantBlock(self._name, name)
 
     def around_job(self, hook: H) -> H:
         self._tasks.add_hook(hook)

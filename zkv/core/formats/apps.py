@@ -9,12 +9,16 @@ a document, a job and a cached result until the shard is split between them.
     DIGITS . NAME . s . TAG /          the last tick of a task's schedule; see `tasks`
     DIGITS RANDOM / ...                a collection that was created in the database NAME
 
+The *partitions* of an app have its tenants; see `tenants`. Where a function here takes the name of an app, that of a
+partition gives the same keys with the partition's digits.
+
 The digits only place rows. Two names can have the same digits, so they never show to whom a row belongs.
 
 Each key has a "/", and no letter follows the first one. Release 0.5.0 would take such a row for one of a collection.
 """
 
 import re
+from functools import lru_cache
 from hashlib import blake2b
 from typing import Final
 
@@ -22,6 +26,8 @@ TABLE: Final = "documents"
 SPLITS: Final = tuple(f"{digit:x}" for digit in range(2, 16, 2))  # of the new table: apps are spread over 8 shards
 DIGITS: Final = 4
 NAME_PATTERN: Final = r"[A-Za-z0-9_-]{1,63}"  # what both a MongoDB database and the pattern of a right can contain
+PARTITIONS: Final = 64
+_IN_PARTITION: Final = "\0"  # no database has it in its name
 QUEUE: Final = b"q"
 RESULT: Final = b"r"
 LAST_TICK: Final = b"s"
@@ -34,9 +40,42 @@ def digits_of(database: str) -> bytes:
     return blake2b(database.encode(), digest_size=DIGITS // 2).hexdigest().encode()
 
 
+def partition(app: str, number: int) -> str:
+    """The name of one of an app's partitions. It is never stored or shown."""
+    return f"{app}{_IN_PARTITION}{number}"
+
+
+def partitions(app: str) -> list[str]:
+    """The names of all partitions of an app, in the order of their keys."""
+    return [partition(app, number) for number in range(PARTITIONS)]
+
+
+def app_in(name: str) -> str:
+    """The name of the app, from that of the app or of one of its partitions."""
+    return name.partition(_IN_PARTITION)[0]
+
+
+@lru_cache(maxsize=4_096)
 def app_prefix(app: str) -> bytes:
-    """The prefix of all rows of an app, except those of its collections."""
-    return b"%b.%b." % (digits_of(app), app.encode())
+    """The prefix of all rows of a partition, or of an app except those of its shared collections."""
+    name, _, number = app.partition(_IN_PARTITION)
+    digits = b"%0*x" % (DIGITS, _first_partition(name) + int(number)) if number else digits_of(name)
+    return b"%b.%b." % (digits, name.encode())
+
+
+def _first_partition(app: str) -> int:
+    """The partitions have the block of digits next to that of the app. None of SPLITS lies between the two blocks."""
+    return (int(digits_of(app), 16) ^ PARTITIONS) // PARTITIONS * PARTITIONS
+
+
+def partition_of(key: bytes) -> str:
+    """The name of the partition that has this key, or "" if it is in none."""
+    found = _KEY.match(key)
+    if found is None:
+        return ""
+    app = found[1].decode()
+    number = int(key[:DIGITS], 16) - _first_partition(app)
+    return partition(app, number) if 0 <= number < PARTITIONS else ""
 
 
 def queues_prefix(app: str) -> bytes:

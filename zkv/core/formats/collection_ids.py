@@ -1,12 +1,26 @@
 """The id of a new collection, with which all its keys in the table `documents` begin."""
 
+import re
 from hashlib import blake2b
 from typing import Final
 
-from zkv.core.formats import apps
+from zkv.core.formats import apps, tenants
 
-ID_BYTES: Final = 16
+ID_BYTES: Final = 16  # in a tenant, they follow its prefix
+ID_PATTERN: Final = rb"(?:[0-9a-f]{%d}|%b[0-9a-f]{%d})" % (ID_BYTES, tenants.PREFIX_PATTERN, ID_BYTES)
+_ID: Final = re.compile(ID_PATTERN)
 _VARIANTS: Final = 1_024
+
+
+def id_of(key: bytes) -> bytes:
+    """Return the id of the collection with which this key begins, or b"" if there is none."""
+    found = _ID.match(key)
+    return found[0] if found else b""
+
+
+def new_id_in(tenant_prefix: bytes, uuid: bytes) -> bytes:
+    """Return the id of a new collection of the tenant with this `data_prefix`."""
+    return tenant_prefix + blake2b(uuid, digest_size=ID_BYTES // 2).hexdigest().encode()
 
 
 def new_id(database: str, uuid: bytes) -> bytes:

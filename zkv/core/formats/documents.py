@@ -3,7 +3,8 @@
 import re
 from typing import Final
 
-from zkv.core.formats import apps
+from zkv.core.formats import apps, tenants
+from zkv.core.formats.collection_ids import ID_PATTERN
 from zkv.core.formats.layout import Layout, Weight
 from zkv.core.formats.queues import QueueLayout
 
@@ -11,11 +12,11 @@ DOCUMENTS: Final = apps.TABLE
 RESTORE_MARK: Final = b"catalogue/e"  # exists while a restore writes collections that have no names yet
 # This row never exists. Its read shows whether the user has the whole table, and a refusal is not audited.
 RIGHTS_PROBE: Final = b"catalogue/"
-_ID: Final = re.compile(rb"[0-9a-f]{16}")
-_DATA: Final = re.compile(rb"[0-9a-f]{16,17}/(?:[diu]|o(?!\xff{3}))")  # not the pieces of sessions
-_SESSION: Final = re.compile(rb"[0-9a-f]{16}!?[0-9a-f]?/s")
+_ID: Final = re.compile(ID_PATTERN)
+_DATA: Final = re.compile(ID_PATTERN + rb"[0-9a-f]?/(?:[diu]|o(?!\xff{3}))")  # not the pieces of sessions
+_SESSION: Final = re.compile(ID_PATTERN + rb"!?[0-9a-f]?/s")
 
-_COLLECTION_NAMES: Final = b"catalogue/n"
+_NAME: Final = re.compile(rb"catalogue/n|%b[n%b]" % (tenants.CATALOGUE_PATTERN, tenants.TENANT_ROW))
 _COLLECTION_BYTES: Final = 1_024  # about the size of the rows of an empty collection
 _OF_APP_QUEUES: Final = QueueLayout()
 _OF_OTHER_APP_ROWS: Final = Layout()
@@ -35,7 +36,10 @@ class DocumentLayout(Layout):
     def of_group(self, key: bytes) -> Layout:
         if not key.startswith(b".", apps.DIGITS):
             return self
-        return _OF_APP_QUEUES if apps.kind_of(key) in (apps.QUEUE, apps.LAST_TICK) else _OF_OTHER_APP_ROWS
+        kind = apps.kind_of(key)
+        if kind == tenants.CATALOGUE or (kind == tenants.DATA and is_of_collection(key)):
+            return self
+        return _OF_APP_QUEUES if kind in (apps.QUEUE, apps.LAST_TICK) else _OF_OTHER_APP_ROWS
 
     def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
         return _DATA.match(key) is None
@@ -48,10 +52,10 @@ class DocumentLayout(Layout):
         return not value and _SESSION.match(key) is not None
 
     def weight(self, key: bytes, value: bytes) -> Weight:
-        """Weigh a document row. Of the bookkeeping, only the names of collections count.
+        """Weigh a document row. Of the bookkeeping, only the names of collections and tenants count.
 
         The other bookkeeping rows need no limit: they expire, or each collection has only a few.
         """
-        if key.startswith(_COLLECTION_NAMES):
+        if _NAME.match(key):
             return Weight(bookkeeping=_COLLECTION_BYTES)
         return Weight() if self.is_bookkeeping(key, value) else super().weight(key, value)

@@ -1,0 +1,1 @@
+"""The tenants of an app as its code uses them. See docs/guides/tenants.md."""

@@ -1,0 +1,92 @@
+"""`app.tenants`, which creates and lists the tenants of an app."""
+
+from collections.abc import AsyncIterator, Iterator
+from typing import Generic, TypeVar
+
+from zkv.client.app_connections import AppConnection, AsyncAppConnection
+from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.queues import surroundings
+from zkv.client.runners import run, run_async
+from zkv.client.shared_methods import twin_of
+from zkv.client.tenants.context import TenantName, name_text
+from zkv.client.transaction import Transaction
+from zkv.client.unawaited_writes import awaited_before_commit
+from zkv.core.client.steps import Steps
+from zkv.core.client.tenants import directory
+from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.errors import InvalidRequest
+
+C = TypeVar("C", AppConnection, AsyncAppConnection)
+
+
+class _Directory(Generic[C]):
+    """The operations of both kinds of app."""
+
+    def __init__(self, app: str, connection: C, buffer: TransactionBuffer | None = None) -> None:
+        self._app = app
+        self._connection: C = connection
+        self._buffer = buffer
+
+    def _joined(self, txn: Transaction | AsyncTransaction, kind: type) -> TransactionBuffer:
+        if not isinstance(txn, kind):
+            raise InvalidRequest(f"within needs a transaction of the same kind of client, not {type(txn).__name__}")
+        txn._admit(self._connection.ask)
+        return txn._buffer
+
+    def _create(self, name: TenantName) -> Steps[bool]:
+        tenant = Tenant(self._app, name_text(name))
+        return directory.create(tenant, self._connection.known_tenants, surroundings(), self._buffer)
+
+    def _exists(self, name: TenantName) -> Steps[bool]:
+        return directory.exists(Tenant(self._app, name_text(name)), self._buffer)
+
+    def _listed(self) -> Steps[list[directory.Listed]]:
+        if self._buffer is not None:
+            raise InvalidRequest("a transaction cannot list the tenants", advice="iterate over `app.tenants` before it")
+        return directory.listed(self._app)
+
+
+class Tenants(_Directory[AppConnection]):
+    """The tenants of an app. Iteration gives their names as texts, in their order."""
+
+    def create(self, name: TenantName) -> bool:
+        """Create a tenant. Return False, and change nothing, if one has this name."""
+        return run(self._connection.ask, self._create(name))
+
+    def exists(self, name: TenantName) -> bool:
+        """Return whether a tenant has this name."""
+        return run(self._connection.ask, self._exists(name))
+
+    def within(self, txn: Transaction) -> "Tenants":
+        """Return the tenants in a transaction, which can create one and write into it."""
+        return Tenants(self._app, self._connection, self._joined(txn, Transaction))
+
+    def __contains__(self, name: TenantName) -> bool:
+        return self.exists(name)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter([one.name for one in run(self._connection.ask, self._listed())])
+
+
+def _unawaited(tenants: "AsyncTenants", *_: object) -> list[str] | None:
+    return None if tenants._buffer is None else tenants._buffer.unawaited
+
+
+@twin_of(Tenants)
+class AsyncTenants(_Directory[AsyncAppConnection]):
+    """`Tenants` for asyncio. `async for` gives the names."""
+
+    @awaited_before_commit("tenants", _unawaited)
+    async def create(self, name: TenantName) -> bool:
+        return await run_async(self._connection.ask, self._create(name))
+
+    async def exists(self, name: TenantName) -> bool:
+        return await run_async(self._connection.ask, self._exists(name))
+
+    def within(self, txn: AsyncTransaction) -> "AsyncTenants":
+        return AsyncTenants(self._app, self._connection, self._joined(txn, AsyncTransaction))
+
+    async def __aiter__(self) -> AsyncIterator[str]:
+        for one in await run_async(self._connection.ask, self._listed()):
+            yield one.name

@@ -1,0 +1,1 @@
+"""Finds, creates, lists and drops the tenants of an app. `zkv.core.formats.tenants` describes their keys."""

@@ -35,8 +35,9 @@ class _Directory(Generic[C]):
         return txn._buffer
 
     def _create(self, name: TenantName) -> Steps[bool]:
-        tenant = Tenant(self._app, name_text(name))
-        return directory.create(tenant, self._connection.known_tenants, surroundings(), self._buffer)
+        tenant, known = Tenant(self._app, name_text(name)), self._connection.known_tenants
+        yield from directory.require_support(known)
+        return (yield from directory.create(tenant, known, surroundings(), self._buffer))
 
     def _exists(self, name: TenantName) -> Steps[bool]:
         return directory.exists(Tenant(self._app, name_text(name)), self._buffer)

@@ -20,6 +20,7 @@ from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota, WhenFull
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadAnswer, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
+from zkv.core.protocol.tenants import MayCreateTenants
 from zkv.core.shardmap.creation_options import with_options
 from zkv.core.shardmap.database_drops import DatabaseLook
 from zkv.core.shardmap.messages import MapSnapshot, Name, Partitioner
@@ -183,6 +184,11 @@ def finish_upgrade() -> AdminRequest[None]:
 def spreading(name: str = "") -> AdminRequest[SpreadAnswer]:
     """Read whether key groups may be cut, and the sizes of the shards of the table `name`."""
     return AdminRequest(SpreadRequest(0, name))
+
+
+def require_tenants() -> AdminRequest[None]:
+    """Raise NotPossible unless all nodes and coordinators know the rows of tenants."""
+    return AdminRequest(MayCreateTenants(0))
 
 
 def cut_group(name: str, at: Bytes) -> AdminRequest[None]:

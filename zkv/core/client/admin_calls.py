@@ -28,6 +28,7 @@ from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
 from zkv.core.protocol.settings import SETTINGS, SetSettings
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging
+from zkv.core.protocol.tenants import MayCreateTenants
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
 from zkv.core.shardmap.messages import NodeState
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
@@ -458,8 +459,12 @@ def _feature_of(command: AdminCommand) -> features.Feature | None:
         return max([SETTINGS[name].feature for name in command.settings], default=None)
     if isinstance(command, RecordBackup):
         return FAILURES.get(command.kind)
+    if isinstance(command, MayCreateTenants):
+        return features.TENANTS
     return None
 
 
 def _changes(command: AdminCommand | None) -> bool:
-    return command is not None and not isinstance(command, QuotaRequest | SpreadRequest | RenewStaging)
+    return command is not None and not isinstance(
+        command, QuotaRequest | SpreadRequest | RenewStaging | MayCreateTenants
+    )

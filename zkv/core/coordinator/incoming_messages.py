@@ -13,6 +13,7 @@ from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseRep
 from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import AllowSpreading, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, SwitchTables
+from zkv.core.protocol.tenants import MayCreateTenants
 
 TableMessage = m.CreateTable | m.DropTable | m.SplitTable | m.MergeTable
 ChangeMessage = (
@@ -31,7 +32,8 @@ NodeStatistics = m.ShardStatsReport | m.UnreachablePeers | UseReport | CpuReport
 NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | ClosedShards | SettingsCopy | NodeStatistics
 RecoveryMessage = m.MapAnswer | m.RecoverMap | PolicyAnswer | KnownQuotas
 _Recover = m.RecoverMap | RecoverCluster
-ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | _Recover | QuotaRequest | SpreadRequest | AdminMessage
+_Question = QuotaRequest | SpreadRequest | MayCreateTenants
+ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | _Recover | _Question | AdminMessage
 AccessMessage = Login | UserRequest | PolicyRequest
 AdmittedMessage = ClientMessage | NodeMessage | RecoveryMessage  # `CoordinatorAccess` handles the others
 IncomingMessage = AdmittedMessage | AccessMessage  # without the traffic between coordinators

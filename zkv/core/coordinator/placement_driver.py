@@ -61,6 +61,7 @@ from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.leaders import SpeedReport
 from zkv.core.protocol.quotas import KnownQuotas, QuotaAnswer, QuotaRequest, UseReport
 from zkv.core.protocol.spreading import AllowSpreading, SpreadAnswer, SpreadRequest
+from zkv.core.protocol.tenants import MayCreateTenants
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shard.recovery import COUNTER_STEP
@@ -400,6 +401,8 @@ class PlacementDriver:
             case SpreadRequest():
                 sizes = self.split_scheduler.sizes_of(message.name, self.state)
                 self._outbox.append((source, SpreadAnswer(message.id, True, sizes)))
+            case MayCreateTenants():
+                self._outbox.append((source, self.requests.cluster_protocol.answer(message)))
             case UseReport() | ClosedShards() if not self.liveness.is_registered(source):
                 pass  # these lead to deletions, and the shards of another cluster have the same ids; nodes repeat them
             case UseReport():

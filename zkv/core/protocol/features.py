@@ -25,6 +25,12 @@ BACKUP_FAILURES: Final = Feature(8, "the record of a failed backup")
 RESTORED_BLOCKS: Final = Feature(8, "a block of restored rows")
 COMMIT_TIMES: Final = Feature(8, "the times of commits")
 BACKUP_JOB_FAILURES: Final = Feature(9, "the record of a failed job of `zkv backup`")
+TENANTS: Final = Feature(9, "a tenant")
+
+
+def older_process(feature: Feature) -> str:
+    """Return why a feature waits until all nodes and coordinators have its protocol."""
+    return f"{feature.text} needs protocol {feature.since} on all nodes and coordinators: finish the upgrade first"
 
 
 def older_coordinator(feature: Feature) -> str:

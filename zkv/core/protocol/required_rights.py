@@ -29,6 +29,7 @@ from zkv.core.protocol.quotas import CountingUseReport, KnownQuotas, QuotaReques
 from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
+from zkv.core.protocol.tenants import MayCreateTenants
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import BeginChanges, ReadChanges
 from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
@@ -84,6 +85,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.ClockRequest: Sender.USER,
     QuotaRequest: Sender.USER,
     SpreadRequest: Sender.USER,
+    MayCreateTenants: Sender.USER,
     RequestFrame: Sender.USER,  # each request group needs its own right
     TimedRequestFrame: Sender.USER,
     LoadRequest: Right.READ,

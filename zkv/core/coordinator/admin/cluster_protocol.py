@@ -10,7 +10,10 @@ from collections.abc import Callable, Collection, Mapping
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.protocol import versions
+from zkv.core.protocol import features, versions
+from zkv.core.protocol.messages import AdminError, AdminOk
+from zkv.core.protocol.tenants import MayCreateTenants
+from zkv.core.shard.commands import EFFECT_NONE
 from zkv.ids import NodeId
 
 
@@ -37,6 +40,12 @@ class ClusterProtocol:
         If an older node joins, the record is lowered until that node is upgraded.
         """
         changeset.put_protocol(self._wanted([info.node for info in changeset.nodes()]))
+
+    def answer(self, question: MayCreateTenants) -> AdminOk | AdminError:
+        """Say whether each process has stated the protocol of tenants. An older node would misjudge their rows."""
+        if self._wanted(self._state.map.nodes) >= features.TENANTS.since:
+            return AdminOk(question.id, self._state.map.version)
+        return AdminError(question.id, "NotPossible", features.older_process(features.TENANTS), EFFECT_NONE)
 
     def of_coordinators(self) -> dict[str, int]:
         """Return the protocol that each other coordinator has stated.

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from zkv import limits
 from zkv.core.access.rules import Right
-from zkv.core.formats import apps
+from zkv.core.formats import apps, tenants
 from zkv.core.formats.collection_ids import ID_BYTES, new_id
 from zkv.core.node.app_rights.stored_values import (
     DATABASE,
@@ -27,8 +27,9 @@ from zkv.core.shardmap.partitioner import after_prefix
 CATALOGUE: Final = b"catalogue/"
 
 # All keys that begin with a match of one of these have the same owner.
-_OF_COLLECTION: Final = re.compile(rb"(?:catalogue/(?:[dfglu]|h[sw]))?(%b)" % ID)
-_OF_APP: Final = re.compile(rb"[0-9a-f]{%d}\.(%b)\." % (apps.DIGITS, apps.NAME_PATTERN.encode()))
+_BY_ID: Final = rb"(?:catalogue/(?:[dfglu]|h[sw]))?"
+_OF_COLLECTION: Final = re.compile(_BY_ID + rb"([0-9a-f]{%d})" % ID_BYTES)
+_OF_APP: Final = re.compile(_BY_ID + rb"([0-9a-f]{%d}\.(%b)\.)" % (apps.DIGITS, apps.NAME_PATTERN.encode()))
 _OF_DATABASE: Final = re.compile(rb"catalogue/(?:[np]|hn)(%b)\0" % DATABASE)
 
 _OUTPUT_LEASE: Final = re.compile(rb"catalogue/ltmp\.out\.[0-9a-f]{24}")  # only its database shows the random name
@@ -38,6 +39,8 @@ _VIEW_NOTES: Final = b"catalogue/j"
 
 _IN_BUCKET: Final = re.compile(rb"%b!?[0-9a-f]?/([a-z])" % ID)
 _IN_APP: Final = re.compile(rb"[0-9a-f]+\.[^./]+\.[a-z]\.[^/]*/(?![a-z])")
+_IN_PARTITION_CATALOGUE: Final = re.compile(tenants.CATALOGUE_PATTERN)
+_IN_TENANT: Final = re.compile(tenants.PREFIX_PATTERN)
 _GARBAGE: Final = re.compile(rb"%b(?:[0-9a-f]?/[iu]..)?" % ID, re.DOTALL)  # a collection, or an index in one bucket
 _STEP: Final = re.compile(rb"%b!?[0-9a-f]?/e.{0,32}" % ID, re.DOTALL)
 _UUID_BYTES: Final = 16
@@ -65,6 +68,8 @@ class RowNeeds:
       find out that one was dropped long ago.
     - `listed`: ids that the catalogue must list, in a database to which the user may write.
 
+    A tenant's rows and ids have the name of their app, so they need only a right in `databases` (rule 108).
+
     `stored` returns the present value of a row of the catalogue, or b"".
     """
 
@@ -83,7 +88,7 @@ class RowNeeds:
     def key(self, right: Right, key: bytes) -> None:
         """Add a key that is read, checked or reserved."""
         if found := _IN_BUCKET.match(key):
-            self.collections.add((right, found[0]))
+            self._collection(right, found[0])
         elif not (_OUTPUT_LEASE.fullmatch(key) or (right is Right.READ and _WATCH_MARK.fullmatch(key))):
             self.prefix(right, key)
 
@@ -91,8 +96,8 @@ class RowNeeds:
         """Add all keys that begin with `prefix`. Return the part of it that decides about their owner."""
         if found := _OF_COLLECTION.match(prefix):
             self.collections.add((right, found[1]))
-        elif (found := _OF_APP.match(prefix)) and found[0] == apps.app_prefix(found[1].decode()):
-            self.databases.add((right, found[1].decode()))
+        elif (found := _OF_APP.match(prefix)) and _is_of_app(found[1], found[2].decode()):
+            self.databases.add((right, found[2].decode()))
         elif found := _OF_DATABASE.match(prefix):
             self.databases.add((right, found[1].decode(errors="replace")))
         else:
@@ -103,19 +108,19 @@ class RowNeeds:
         """Add the keys [start, end), which are read. An `end` of b"" means no end."""
         kind = _IN_BUCKET.match(start)
         if kind and b"" < end <= after_prefix(kind[0]):
-            self.collections.add((Right.READ, kind[0]))
+            self._collection(Right.READ, kind[0])
         elif not b"" < end <= after_prefix(self.prefix(Right.READ, start)):
             raise Forbidden("read a range that reaches beyond one app or collection")
 
     def delete(self, key: bytes) -> None:
         """Add a row that is deleted, or gets another TTL."""
         self.key(Right.WRITE, key)
-        if not (key.startswith(CATALOGUE) or _IN_BUCKET.match(key) or _IN_APP.match(key)):
+        if not (key.startswith(CATALOGUE) or _IN_BUCKET.match(key) or _IN_APP.match(key) or _is_of_tenants(key)):
             raise Forbidden(f"delete the row {key[:100]!r} (its key is invalid)")
 
     def append(self, prefix: bytes) -> None:
         """Add a new row of an app, whose key begins with `prefix`."""
-        if not _IN_APP.match(prefix + b"a"):  # any byte can follow
+        if not _IN_APP.match(prefix + b"a") or _is_of_tenants(prefix):  # any byte can follow
             raise Forbidden("append rows outside the queues of its apps")
         self.prefix(Right.WRITE, prefix)
 
@@ -128,10 +133,35 @@ class RowNeeds:
             self.key(Right.WRITE, key)
             if found := _IN_BUCKET.match(key):
                 self._put_in_bucket(found[0], value)
+            elif found := _IN_PARTITION_CATALOGUE.match(key):
+                self._put_in_partition(apps.partition_of(key), key[found.end() :], _shown(value))
             elif not _IN_APP.match(key):
                 raise ValueError("its key is invalid")
         except ValueError as error:
             raise Forbidden(f"store the row {key[:100]!r} ({error})") from None
+
+    def _collection(self, right: Right, prefix: bytes) -> None:
+        """Add rows whose keys begin with `prefix`, which begins with the id of a collection."""
+        if _IN_TENANT.match(prefix):
+            self.prefix(right, prefix)
+        else:
+            self.collections.add((right, prefix))
+
+    def _put_in_partition(self, partition: str, rest: bytes, value: bytes) -> None:
+        """A row of a partition's catalogue must concern a tenant and collections of that partition."""
+        size = 2 if rest.startswith(b"h") else 1
+        kind, subject = rest[:size], rest[size:]
+        ids: list[Any] = []
+        if kind == tenants.TENANT_ROW:
+            tenants.decode_record(value)
+            tenant = (apps.app_in(partition), subject.decode()) if tenants.is_name(subject.decode()) else None
+        else:
+            tenant = tenants.tenant_of(subject.partition(b"\0")[0].decode())
+            ids = _ids_in_row(kind, subject, value)
+        if tenant is None or tenants.partition_of(*tenant) != partition:
+            raise ValueError("it names no tenant of its partition")
+        if any(apps.partition_of(id_in(one)) != partition for one in ids):
+            raise ValueError("it names a collection outside its partition")
 
     def _put_in_bucket(self, prefix: bytes, value: bytes | None) -> None:
         """Change streams take the names of their events from these three kinds of rows."""
@@ -204,12 +234,17 @@ class RowNeeds:
         elif kind == b"p" and subject.count(b"\0") == 1:
             # The list keeps the collections that were renamed into other databases.
             added = set(value.split()) - set(self._stored(CATALOGUE + kind + subject).split())
-            self.collections.update([(Right.WRITE, id_in(former) + b"/s") for former in added])
+            for former in added:
+                self._collection(Right.WRITE, id_in(former) + b"/s")
         elif kind == b"hn":
             self._buckets(fields_in(value, _LOSS_FIELDS, {})["heads"])
+        elif kind == b"d" and _IN_TENANT.match(subject):
+            self._writes_to(database_in(value))
         elif kind == b"d" and len(subject) == ID_BYTES:
             self.listed.add(subject)
             self._writes_to(database_in(value))
+        elif kind == b"g" and _IN_TENANT.match(subject):
+            pass  # all rows with this prefix are the app's
         elif kind == b"g" and _GARBAGE.fullmatch(subject):
             self.listed.add(subject[:ID_BYTES])
         elif kind == b"l" and value:
@@ -219,11 +254,10 @@ class RowNeeds:
             raise ValueError("its key is invalid")
 
     def _put_name(self, name: bytes, value: bytes) -> None:
-        row = fields_in(value, _NAME_FIELDS, _SHARDING_FIELDS)
-        collection = id_in(row["id"])
-        has_versions = all(isinstance(version, int) for version in row["earlier"])
-        if collection != row["id"] or len(row["uuid"]) != _UUID_BYTES or not has_versions or "viewOn" in row["options"]:
-            raise ValueError("it defines no collection")
+        row = _name_row(value)
+        collection = row["id"]
+        if _IN_TENANT.match(collection):
+            raise ValueError("it gives a shared name to the collection of a tenant")
         if collection == new_id(database_in(name), bytes(row["uuid"])):
             self.collections.add((Right.WRITE, collection))
         else:
@@ -243,10 +277,41 @@ class RowNeeds:
     def _buckets(self, prefixes: list[Any]) -> None:
         if not prefixes:
             raise ValueError("it names no collection")
-        self.collections.update([(Right.WRITE, id_in(prefix)) for prefix in prefixes])
+        for prefix in prefixes:
+            self._collection(Right.WRITE, id_in(prefix))
 
     def _writes_to(self, database: str) -> None:
         self.databases.add((Right.WRITE, database))
+
+
+def _is_of_app(prefix: bytes, app: str) -> bool:
+    """Whether the digits before an app's name are its own, or those of one of its partitions."""
+    return prefix == apps.app_prefix(app) or apps.partition_of(prefix + b"t.") != ""
+
+
+def _is_of_tenants(key: bytes) -> bool:
+    return bool(_IN_TENANT.match(key) or _IN_PARTITION_CATALOGUE.match(key))
+
+
+def _name_row(value: bytes) -> dict[str, Any]:
+    row = fields_in(value, _NAME_FIELDS, _SHARDING_FIELDS)
+    has_versions = all(isinstance(version, int) for version in row["earlier"])
+    is_named = id_in(row["id"]) == row["id"] and len(row["uuid"]) == _UUID_BYTES
+    if not is_named or not has_versions or "viewOn" in row["options"]:
+        raise ValueError("it defines no collection")
+    return row
+
+
+def _ids_in_row(kind: bytes, subject: bytes, value: bytes) -> list[Any]:
+    """Return the collections or buckets in a row that a partition's catalogue has for a name."""
+    if kind == b"p":  # the list of former collections, or a session
+        return value.split() if subject.count(b"\0") == 1 else []
+    database_in(subject)
+    if kind == b"n":
+        return [_name_row(value)["id"]]
+    if kind == b"hn" and (heads := fields_in(value, _LOSS_FIELDS, {})["heads"]):
+        return list(heads)
+    raise ValueError("its key is invalid")
 
 
 def _shown(value: bytes | None) -> bytes:

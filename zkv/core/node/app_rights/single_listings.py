@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from zkv.core.formats import tenants
 from zkv.core.formats.collection_ids import ID_BYTES
 from zkv.core.node.app_rights.catalogue_index import DROPPED, GARBAGE, NAMES, CatalogueIndex, listing_in, row_in
 from zkv.core.node.app_rights.row_needs import Forbidden
@@ -70,7 +71,9 @@ class SingleListings:
 
 
 def _puts(operations: Iterable[Any]) -> list[tuple[bytes, bytes]]:
-    return [(one.key, one.value) for one in operations if type(one) in WITH_VALUE]
+    """The ids of tenants are left out, because they show their owner and need no listing."""
+    puts = [(one.key, one.value) for one in operations if type(one) in WITH_VALUE]
+    return [(key, value) for key, value in puts if not tenants.data_prefix_of(key[len(DROPPED) :])]
 
 
 def _failing(put: Any) -> PutIf:

@@ -6,8 +6,11 @@ Each function raises ValueError for a value that the store would not write.
 import re
 from typing import Any, Final
 
+from zkv.core.formats import tenants
+from zkv.core.formats.collection_ids import ID_PATTERN
+
 DATABASE: Final = rb'[^/\\. "$*<>:|?\0]{1,63}'
-ID: Final = rb"[0-9a-f]{16}"
+ID: Final = ID_PATTERN
 _NAME: Final = re.compile(rb"(%b)\0(?!\.)[^\0$]+(?<!\.)" % DATABASE)
 _NAME_BYTES_MAX: Final = 255
 _DEPTH_MAX: Final = 200  # each client must be able to decode the rows of the catalogue
@@ -57,7 +60,10 @@ def require_fields(document: object, required: dict[str, type], optional: dict[s
 
 
 def database_in(name: bytes) -> str:
-    """Return the database of a name in the form DATABASE NUL COLLECTION."""
+    """Return the database of a name in the form DATABASE NUL COLLECTION. For a tenant's, return the app."""
+    database, separator, collection = name.partition(b"\0")
+    if tenant := tenants.tenant_of(database.decode()):
+        name = tenant[0].encode() + separator + collection
     if _NAME.fullmatch(name) is None or len(name) > _NAME_BYTES_MAX:
         raise ValueError("it has an invalid name")
     return name.decode().partition("\0")[0]

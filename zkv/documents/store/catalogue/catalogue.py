@@ -17,7 +17,7 @@ from typing import Any, Final, cast
 
 from zkv.core.access.rules import Right
 from zkv.core.client.scan import ScanRow
-from zkv.core.formats import collection_ids
+from zkv.core.formats import collection_ids, tenants
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import Delete, Put, PutIf
 from zkv.core.shard.key_layout import Row
@@ -25,9 +25,12 @@ from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError, WriteConflict
 from zkv.documents.store.catalogue.access_rights import ALL, Authority
+from zkv.documents.store.catalogue.collection_cache import InheritedCollections
+from zkv.documents.store.catalogue.eviction import trim
 from zkv.documents.store.catalogue.index_library_versions import id_index
 from zkv.documents.store.catalogue.name_rules import check_database, check_name, check_new_name, is_temporary
 from zkv.documents.store.catalogue.retries_after_many_drops import outdate_forgotten
+from zkv.documents.store.catalogue.tenancy import NO_TENANCY, Site, Tenancy
 from zkv.documents.store.catalogue.unused_ids import unused_id_checks
 from zkv.documents.store.catalogue.validators import validation_of
 from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
@@ -56,6 +59,7 @@ from zkv.documents.store.layout.keys import (
     DESCRIPTION,
     INDEXES,
     RENAMED,
+    SLASH,
     former_key,
     name_key,
 )
@@ -65,7 +69,7 @@ from zkv.errors import AccessDeniedError, NoSuchTable, TableExists
 from zkv.limits import KEEP_CHANGES_MS_MAX
 
 EARLIER_NAME_TTL_MS: Final = KEEP_CHANGES_MS_MAX + 86_400_000  # longer than any change is kept
-_COPIED_MAX: Final = 1_000  # cached collections that each transaction begins with
+_CACHED_MAX: Final = 50_000  # collections
 
 
 Requirement = Callable[[Collection | None], object]  # raises DocumentError if the collection does not suit a command
@@ -79,28 +83,39 @@ class Catalogue:
     stamps for change streams.
     """
 
-    __slots__ = ("_collections", "_environment", "_requirements", "authority", "clock", "last_read")
+    __slots__ = ("_collections", "_environment", "_requirements", "authority", "clock", "last_read", "tenancy")
 
     def __init__(
-        self, environment: Callable[[], Environment], authority: Authority, clock: Clock | None = None
+        self,
+        environment: Callable[[], Environment],
+        authority: Authority,
+        clock: Clock | None = None,
+        tenancy: Tenancy = NO_TENANCY,
     ) -> None:
         self.authority = authority
         self.clock = clock or Clock()
-        self.last_read: Collection | None = None  # the last collection that was missing or outdated in the cache
+        self.tenancy = tenancy
+        self.last_read: list[Collection] = []  # the last collection that was missing or outdated in the cache
         self._environment = environment
-        self._collections: dict[Namespace, Collection] = {}
+        self._collections: dict[Namespace, Collection] | InheritedCollections = {}
         self._requirements: dict[Namespace, Requirement] = {}
 
     def acting_for(self, authority: Authority) -> "Catalogue":
         """Return a catalogue that shares this one's cache, but checks the rights of `authority`."""
-        catalogue = Catalogue(self._environment, authority, self.clock)
+        catalogue = Catalogue(self._environment, authority, self.clock, self.tenancy)
         catalogue._collections, catalogue._requirements = self._collections, self._requirements
+        return catalogue
+
+    def with_tenancy(self, tenancy: Tenancy) -> "Catalogue":
+        """Return a catalogue that differs from this one only in its `tenancy`."""
+        catalogue = self.acting_for(self.authority)
+        catalogue.tenancy, catalogue.last_read = tenancy, self.last_read
         return catalogue
 
     def copy(self) -> "Catalogue":
         """Return a catalogue with its own cache, for a transaction or snapshot, which can see other collections."""
-        copy = Catalogue(self._environment, self.authority, self.clock)
-        copy._collections = dict(self._collections) if len(self._collections) <= _COPIED_MAX else {}
+        copy = Catalogue(self._environment, self.authority, self.clock, self.tenancy)
+        copy._collections = InheritedCollections(self._collections.get)
         return copy
 
     def requiring(self, namespace: Namespace, requirement: Requirement) -> "Catalogue":
@@ -108,7 +123,7 @@ class Catalogue:
 
         It starts with an empty cache. So no write of the command can use a state that `requirement` has not accepted.
         """
-        catalogue = Catalogue(self._environment, self.authority, self.clock)
+        catalogue = Catalogue(self._environment, self.authority, self.clock, self.tenancy)
         catalogue._requirements = {**self._requirements, namespace: requirement}
         return catalogue
 
@@ -120,35 +135,43 @@ class Catalogue:
     def known(self, namespace: Namespace) -> Collection | None:
         """Return the cached collection without any request, or None if it is not cached."""
         self.authority.require(Right.READ, namespace)
-        return self._collections.get(namespace)
+        return self._cached(namespace)
 
     def name_of(self, key: bytes) -> Namespace | None:
         """Return the name of the cached collection to which the row with this key belongs, or else None."""
-        return next((name for name, cached in self._collections.items() if key.startswith(cached.id)), None)
+        return next((cached.namespace for cached in self._collections.values() if key.startswith(cached.id)), None)
 
     def find_to_write(self, namespace: Namespace) -> Steps[Collection | None]:
         """Require the right to write, and return the cached or else the current collection, as `find` does."""
         self.authority.require(Right.WRITE, namespace)
-        known = self._collections.get(namespace)
+        known = self._cached(namespace)
         return known if known is not None else (yield from self.current(namespace))
 
     def current(self, namespace: Namespace) -> Steps[Collection | None]:
         """Read and cache the collection as it is now, or return None if there is none. Raises IsView for a view."""
         self.authority.require(Right.READ, namespace)
-        known = self._collections.get(namespace)
+        known = self._cached(namespace)
         if known is not None:
             keys = index_row_keys(known.roots)
             rows = yield from read_rows(keys)
             if all(is_current(known, bucket, rows[key]) for bucket, key in enumerate(keys)):
+                self.tenancy.confirm(known)
                 return known
         check_name(namespace)
         self.forget(namespace)
-        found = yield from _read_collection(namespace)
+        found = yield from _read_collection(namespace, self.tenancy)
         if namespace in self._requirements:
             self._requirements[namespace](found)
         if found is not None:
-            self._collections[namespace] = self.last_read = found
+            self._collections[namespace], self.last_read[:] = found, [found]
+            if isinstance(self._collections, dict):
+                trim(self._collections, _CACHED_MAX)
         return found
+
+    def site_of(self, database: str) -> Steps[Site]:
+        """Read where the database gets new collections. Only that of a tenant needs a request. Raises NoSuchTenant."""
+        keys = self.tenancy.keys(database)
+        return self.tenancy.site(database, (yield from read_rows(keys)) if keys else {})
 
     def without_view(self, namespace: Namespace) -> Steps[Collection | None]:
         """Read the current collection, and return None if the name is free or belongs to a view."""
@@ -204,10 +227,11 @@ class Catalogue:
         check_new_name(namespace)
         indexes = id_index(options or {}, 1, is_approximate=False)
 
-        def new() -> Collection:
-            return self._new(namespace, options or {}, indexes, is_sharded=is_sharded)._replace(has_text=has_text or {})
+        def define(site: Site) -> Collection:
+            new = self._new(site, namespace, options or {}, indexes, is_sharded=is_sharded)
+            return new._replace(has_text=has_text or {})
 
-        return (yield from self._create(new))
+        return (yield from self._create(namespace, define))
 
     def create_temporary(self, namespace: Namespace, like: Collection | None) -> Steps[None]:
         """Create an empty collection with the options, ready indexes and shard key of `like`, if that is given.
@@ -216,9 +240,9 @@ class Catalogue:
         """
         check_name(namespace)
         if like is None:
-            yield from self._create(lambda: self._new(namespace, {}, (), is_sharded=False))
+            yield from self._create(namespace, lambda site: self._new(site, namespace, {}, (), is_sharded=False))
         else:
-            yield from self._create(lambda: self._new_like(namespace, like))
+            yield from self._create(namespace, lambda site: self._new_like(site, namespace, like))
 
     def empty_count(self, collection: Collection) -> Steps[CheckVersion | None]:
         """Return a condition that holds while an unsharded collection stays empty, or None if it has documents."""
@@ -233,7 +257,8 @@ class Catalogue:
 
         Its first bucket gets `rows`. Returns False if the collection has changed meanwhile.
         """
-        sharded, stamp = self._new_like(collection.namespace, collection), self.stamp()
+        site = Site(tenants.data_prefix_of(collection.id))
+        sharded, stamp = self._new_like(site, collection.namespace, collection), self.stamp()
         gate = collection_event_notes.Gate(sharded.roots, collection.roots, [collection.namespace], stamp, 0)
         operations: list[AtomicOperation] = [
             PutIf(name_key(*collection.namespace), encode_name_row(sharded), collection.name_versions[-1]),
@@ -296,6 +321,9 @@ class Catalogue:
         check_new_name(target)
         if source == target:
             raise DocumentError("Can't rename a collection to itself", Code.IllegalOperation)
+        if source.database != target.database and any(tenants.tenant_of(one.database) for one in (source, target)):
+            what = "a rename cannot move a collection into or out of a tenant; copy its documents instead"
+            raise DocumentError(what, Code.IllegalOperation)
         while True:
             collection = yield from self.current(source)
             if collection is None:
@@ -375,8 +403,17 @@ class Catalogue:
             check_database(database)
         if not self.authority.may_some(Right.READ, database or ALL):
             return []
-        found = yield from _listed(name_key(database, prefix) if database is not None else CATALOGUE_NAMES)
+        found = yield from (_listed(CATALOGUE_NAMES) if database is None else self._listed_in(database, prefix))
         return [listed for listed in found if self.authority.may(Right.READ, listed.namespace)]
+
+    def _listed_in(self, database: str, prefix: str) -> Steps[list[Collection]]:
+        """List the names of a database. Those of a tenant lie between two reads that find the same tenant."""
+        site = yield from self.site_of(database)
+        while True:
+            found = yield from _listed(name_key(database, prefix))
+            before, site = site, (yield from self.site_of(database))
+            if site == before:
+                return found
 
     def all_ids(self) -> Steps[dict[bytes, Namespace]]:
         """Map the ids of all collections to their names, including recently dropped ones. No right is checked."""
@@ -395,15 +432,21 @@ class Catalogue:
             yield from _read_row(cast(PutIf, operations[0]).key)  # waits for the other transaction
         return outcome.failed is None
 
-    def _create(self, define: Callable[[], Collection]) -> Steps[bool]:
+    def _cached(self, namespace: Namespace) -> Collection | None:
+        known = self._collections.get(namespace)
+        return known if known is None or self.tenancy is NO_TENANCY or self.tenancy.admits(known) else None
+
+    def _create(self, namespace: Namespace, define: Callable[[Site], Collection]) -> Steps[bool]:
         """Create the collection from `define`, which is called again if its id is in use. False: its name is taken."""
+        self.authority.require(Right.WRITE, namespace)
         while True:
-            new = define()
-            self.authority.require(Right.WRITE, new.namespace)
+            site = yield from self.site_of(namespace.database)
+            new = define(site)
             self.forget(new.namespace)
             put = PutIf(name_key(*new.namespace), encode_name_row(new), 0)
             gain = yield from reused_names.gain_rows(new, new.namespace, None, self.stamp())
-            if (yield from self.write([put, *unused_id_checks(new.id), *_root_marks(new), *gain, *index_rows(new)])):
+            checks = [*site.checks, *unused_id_checks(new.id)]
+            if (yield from self.write([put, *checks, *_root_marks(new), *gain, *index_rows(new)])):
                 return True
             if (yield from _read_row(put.key)) is not None:
                 return False
@@ -445,19 +488,20 @@ class Catalogue:
             outcome = yield requests.write(operations)
         return outcome
 
-    def _new_like(self, namespace: Namespace, like: Collection) -> Collection:
+    def _new_like(self, site: Site, namespace: Namespace, like: Collection) -> Collection:
         """Define a new collection with the options and ready indexes of `like`, sharded if that has a shard key."""
         number = max((index.number for index in like.usable_indexes), default=0) + 1
         is_approximate = any(index.is_approximate for index in like.indexes if index.name == ID_INDEX)
         indexes = [index._replace(failed_renewal=()) for index in like.usable_indexes]  # the documents are other ones
         indexes += id_index(like.options, number, is_approximate=is_approximate)
         new = self._new(
-            namespace, like.options, indexes, is_sharded=like.shard_key is not None, placement=like.placement
+            site, namespace, like.options, indexes, is_sharded=like.shard_key is not None, placement=like.placement
         )
         return new._replace(declared_key=like.declared_key, is_shard_key_unique=like.is_shard_key_unique)
 
     def _new(
         self,
+        site: Site,
         namespace: Namespace,
         options: Mapping[str, Any],
         indexes: Sequence[Index],
@@ -469,7 +513,7 @@ class Catalogue:
         uuid = random_bytes(self._environment(), 16)
         if is_sharded:
             uuid = collection_ids.with_high_id(namespace.database, uuid)
-        collection_id = collection_ids.new_id(namespace.database, uuid)
+        collection_id = site.new_id(namespace.database, uuid)
         prefixes = bucket_prefixes(collection_id, is_sharded=is_sharded)
         new = Collection(
             namespace,
@@ -490,7 +534,7 @@ class Catalogue:
 
 def _listed(prefix: bytes) -> Steps[list[Collection]]:
     return [
-        decode_name_row(Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")), value, version)
+        decode_name_row(name_in(key[key.index(SLASH) + 2 :]), value, version)
         for key, version, value in (yield from rows_with_prefix(prefix))
     ]
 
@@ -587,15 +631,18 @@ def _has_index_row(collection: Collection) -> Steps[bool]:
     return False
 
 
-def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
+def _read_collection(namespace: Namespace, tenancy: Tenancy) -> Steps[Collection | None]:
     """Read the name's row, the index rows, and the name's row again, to detect a rename in between.
 
     The row of the former collections is read even if the name is absent. By that row, a transaction notices a
     collection that has come and gone.
     """
     key = name_key(*namespace)
-    name_row = (yield from read_rows([key, former_key(*namespace)]))[key]
+    of_name = [key, former_key(*namespace), *tenancy.keys(namespace.database)]
+    again = yield from read_rows(of_name)
+    name_row = again[key]
     for _ in range(limits.ATTEMPTS_MAX):
+        tenancy.site(namespace.database, again)
         if name_row is None:
             return None
         collection = decode_name_row(namespace, name_row.value, name_row.version)
@@ -604,7 +651,7 @@ def _read_collection(namespace: Namespace) -> Steps[Collection | None]:
         rows = [row for row in (yield from read_rows(index_row_keys(collection.roots))).values() if row is not None]
         counts = [prefix + COUNT for prefix in collection.prefixes]
         earlier = (yield from read_rows([*counts, *collection.root_marks])) if collection.has_roots else {}
-        again = yield from read_rows([key, former_key(*namespace)])
+        again = yield from read_rows(of_name)
         before, name_row, former = name_row, again[key], again[former_key(*namespace)]
         if name_row != before:
             continue

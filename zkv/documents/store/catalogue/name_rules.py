@@ -3,6 +3,7 @@
 import re
 from typing import Final
 
+from zkv.core.formats import tenants
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
@@ -25,15 +26,17 @@ def check_new_name(namespace: Namespace) -> None:
 
 
 def check_name(namespace: Namespace) -> None:
-    """Raise DocumentError unless a collection can have this name."""
+    """Raise DocumentError unless a collection can have this name. The name of a tenant adds nothing to its length."""
     database, name = namespace
     check_database(database)
     is_valid = name and "\0" not in name and "$" not in name and not name.startswith(".") and not name.endswith(".")
-    if not is_valid or len(str(namespace).encode()) > limits.NAMESPACE_BYTES_MAX:
+    if not is_valid or len(f"{tenants.app_of_database(database)}.{name}".encode()) > limits.NAMESPACE_BYTES_MAX:
         raise DocumentError(f"Invalid collection name: {name[: limits.NAMESPACE_BYTES_MAX]!r}", Code.InvalidNamespace)
 
 
 def check_database(database: str) -> None:
     """Raise DocumentError unless a database can have this name."""
+    if tenants.tenant_of(database) is not None:
+        return
     if not database or len(database.encode()) > limits.DATABASE_BYTES_MAX or _DATABASE_FORBIDDEN.intersection(database):
         raise DocumentError(f"Invalid database name: {database[: limits.NAMESPACE_BYTES_MAX]!r}", Code.InvalidNamespace)

@@ -74,6 +74,11 @@ class StoreState(NamedTuple):
     fills_timestamps: bool = True  # an insert or a replacement stores the time in place of Timestamp(0, 0)
     counts_nulls: bool = False  # a second null is a duplicate, even if another model's field is optional
     form: Form | None = None  # in which filters, sorts and updates see the documents
+    database_of: Callable[[str], str] | None = None  # see `DocumentStore.joining`
+
+    def joined(self, database: str, name: str) -> Namespace:
+        """The collection that a stage means by a name alone, in a pipeline on this database."""
+        return Namespace(database if self.database_of is None else self.database_of(name), name)
 
     def known_declarations(self, collection: Collection) -> KnownDeclarations:
         """Return what this client knows. It starts anew after a drop, a rename, a restore, or a drop of all indexes."""

@@ -20,7 +20,7 @@ from zkv.documents.store.changes.descriptions import DROP, RENAME, descriptions
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
-from zkv.documents.store.layout.keys import CATALOGUE_NOTES, COLLECTION_ID_BYTES, NOTES, SLASH
+from zkv.documents.store.layout.keys import CATALOGUE_NOTES, NOTES, SLASH, collection_id_of
 
 CREATE: Final = "create"
 MODIFY: Final = "modify"
@@ -54,7 +54,7 @@ class Gate(NamedTuple):
     @property
     def collection(self) -> bytes:
         """The id of the collection that gets the name."""
-        return self.roots[0][:COLLECTION_ID_BYTES]
+        return collection_id_of(self.roots[0])
 
     @property
     def is_of_rename(self) -> bool:

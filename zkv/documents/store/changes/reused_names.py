@@ -20,7 +20,7 @@ from zkv.documents.store.changes.feed import present_position
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.keys import CATALOGUE_SUCCESSION, CATALOGUE_UUIDS, COLLECTION_ID_BYTES
+from zkv.documents.store.layout.keys import CATALOGUE_SUCCESSION, CATALOGUE_UUIDS, collection_id_of, loss_key
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retention_times import KEEP_CHANGES_S
 from zkv.errors import NoSuchTable
@@ -31,7 +31,7 @@ _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
 def loss_row(collection: Collection, stamp: int, *, is_rename: bool = False) -> PutWithTtl:
     """Build the row that records the drop or rename of a collection, for the next collection that gets its name."""
     value = encode({"heads": list(collection.roots), "at": Int64(stamp), "renamed": stamp if is_rename else 0})
-    return PutWithTtl(_loss_key(collection.namespace), value, _TTL_MS)
+    return PutWithTtl(loss_key(*collection.namespace), value, _TTL_MS)
 
 
 def drop_rows(collection: Collection, stamp: int, successor: Collection | None) -> list[AtomicOperation]:
@@ -52,7 +52,7 @@ def gain_rows(
     If a stream has lately watched the name's previous collection, this also makes the shards of `collection` keep its
     changes from now on.
     """
-    value = loss_row(replaced, stamp).value if replaced is not None else (yield from _read(_loss_key(name)))
+    value = loss_row(replaced, stamp).value if replaced is not None else (yield from _read(loss_key(*name)))
     loss = decode(value) if value else {"heads": []}
     note = (
         collection_event_notes.creation_note(collection)
@@ -64,7 +64,7 @@ def gain_rows(
     )
     rows = collection_event_notes.gated_notes(collection, note, gate)
     if gate.after:
-        former, now_ms = gate.after[0][:COLLECTION_ID_BYTES], wall_ms_at(stamp)
+        former, now_ms = collection_id_of(gate.after[0]), wall_ms_at(stamp)
         until = yield from _read(_watch_key(former))
         if re.fullmatch(rb"\d{1,15}", until) and int(until) > now_ms:  # after a rename, another app can write it
             start = encode({"prefix": collection.id, "cursor": (yield from present_position(collection.id))})
@@ -93,10 +93,6 @@ def _read(key: bytes) -> Steps[bytes]:
     except NoSuchTable:
         return b""
     return row.value if row is not None else b""
-
-
-def _loss_key(namespace: Namespace) -> bytes:
-    return CATALOGUE_SUCCESSION + b"n" + "\0".join(namespace).encode()
 
 
 def _watch_key(collection: bytes) -> bytes:

@@ -16,7 +16,7 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.store.changes.descriptions import descriptions
 from zkv.documents.store.layout.bson_codec import encode
-from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, DESCRIPTION, SLASH, key_group_of, kind_of
+from zkv.documents.store.layout.keys import DESCRIPTION, SLASH, collection_id_of, is_in_bucket, key_group_of, kind_of
 from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 
 _FIELD: Final = "step"
@@ -52,7 +52,7 @@ def step_fields(commit: int, spans: Sequence[tuple[bytes, bytes]]) -> list[bytes
     keys = [key for key, _ in spans]
     by_collection: dict[bytes, list[bytes]] = {}
     for key in each(keys):
-        by_collection.setdefault(key[:COLLECTION_ID_BYTES], []).append(key)
+        by_collection.setdefault(collection_id_of(key), []).append(key)
     own: dict[bytes, list[bytes]] = {}
     for some in by_collection.values():
         if some[1:] and len(set(map(key_group_of, some))) > 1:
@@ -65,7 +65,7 @@ def step_fields(commit: int, spans: Sequence[tuple[bytes, bytes]]) -> list[bytes
 
 def can_be_step(key: bytes) -> bool:
     """Whether this is the key of a row of descriptions, the only kind of row with which a step can begin."""
-    return key.find(SLASH) >= COLLECTION_ID_BYTES and kind_of(key) == DESCRIPTION
+    return is_in_bucket(key) and kind_of(key) == DESCRIPTION
 
 
 def step_in(key: bytes, value: object) -> Step | None:

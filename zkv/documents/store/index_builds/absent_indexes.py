@@ -23,10 +23,10 @@ from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Collection, Index, Namespace, decode_name_row, with_indexes
 from zkv.documents.store.layout.keys import (
     CATALOGUE_ABSENT,
-    COLLECTION_ID_BYTES,
     INDEXES,
     SLASH,
     bucket_prefix_of,
+    collection_id_of,
     name_key,
     root_of,
 )
@@ -50,7 +50,7 @@ class _Mark(NamedTuple):
 
     @property
     def collection_id(self) -> bytes:
-        return self.record[:COLLECTION_ID_BYTES]
+        return collection_id_of(self.record)
 
     @property
     def index_rows(self) -> tuple[bytes, bytes]:

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from zkv.core.access.rules import Right
 from zkv.documents.aggregation.group_firsts import Firsts, group_firsts
+from zkv.documents.aggregation.output import Output
 from zkv.documents.aggregation.pipeline import Pipeline, compile_pipeline
 from zkv.documents.aggregation.stage import Find
 from zkv.documents.aggregation.stages.selecting import parse_sample
@@ -80,7 +81,7 @@ def aggregate(
     if pipeline.output is None:
         return PipelineCursor(run)
     results = yield from all_results(run, state.required_disk)
-    target = Namespace(pipeline.output.database or namespace.database, pipeline.output.collection)
+    target = _target(state, namespace, pipeline.output)
     if pipeline.output.replaces_collection:
         yield from replace_collection(state, target, results)
     else:
@@ -94,10 +95,18 @@ def require_rights(state: StoreState, namespace: Namespace, pipeline: Pipeline) 
     The catalogue would check each right only when a stage opens that collection.
     """
     require, output = state.catalogue.authority.require, pipeline.output
-    for name in (*([namespace.collection] if namespace.collection != NO_COLLECTION else []), *pipeline.foreign):
-        require(Right.READ, Namespace(namespace.database, name))
+    if namespace.collection != NO_COLLECTION:
+        require(Right.READ, namespace)
+    for name in pipeline.foreign:
+        require(Right.READ, state.joined(namespace.database, name))
     if output is not None:
-        require(Right.WRITE, Namespace(output.database or namespace.database, output.collection))
+        require(Right.WRITE, _target(state, namespace, output))
+
+
+def _target(state: StoreState, source: Namespace, output: Output) -> Namespace:
+    if output.database:
+        return Namespace(output.database, output.collection)
+    return state.joined(source.database, output.collection)
 
 
 def _is_ordered(state: StoreState, namespace: Namespace, query: Find) -> bool:

@@ -19,8 +19,8 @@ from zkv.documents.store.layout.keys import (
     CATALOGUE_DATABASE_DROPS,
     CATALOGUE_DROPPED,
     CATALOGUE_GARBAGE,
-    COLLECTION_ID_BYTES,
     DESCRIPTION,
+    collection_id_of,
 )
 from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps, unfinished
@@ -39,7 +39,7 @@ def drop_database(state: StoreState, database: str) -> Steps[Document]:
     key = CATALOGUE_DATABASE_DROPS + random_bytes(state.environment(), _NONCE_BYTES) + database.encode()
     yield requests.write([Put(key, b" ".join(prefixes))])
     yield from unfinished(_finish(state, key), "a gateway finishes the drop; repeat the command to wait for it")
-    yield from delete_some(state, [prefix[:COLLECTION_ID_BYTES] for prefix in prefixes])
+    yield from delete_some(state, [collection_id_of(prefix) for prefix in prefixes])
     return {"dropped": database}
 
 
@@ -52,7 +52,7 @@ def _finish(state: StoreState, key: bytes) -> Steps[None]:
     database = key[len(CATALOGUE_DATABASE_DROPS) + _NONCE_BYTES :].decode()
     while (row := (yield from read_rows([key]))[key]) is not None:
         prefixes = row.value.split()
-        wanted = {prefix[:COLLECTION_ID_BYTES] for prefix in prefixes}
+        wanted = {collection_id_of(prefix) for prefix in prefixes}
         left = [one for one in (yield from state.catalogue.all_names(database)) if one.id in wanted]
         for listed in left:
             collection = yield from state.catalogue.without_view(listed.namespace)
@@ -70,7 +70,7 @@ def _marks(database: str, prefixes: Sequence[bytes], stamp: int) -> Steps[list[A
     These rows are marked as garbage in the same write. A collection that was renamed into another database meanwhile is
     left out.
     """
-    ids = {prefix[:COLLECTION_ID_BYTES]: prefix for prefix in prefixes}
+    ids = {collection_id_of(prefix): prefix for prefix in prefixes}
     rows = yield from read_rows([CATALOGUE_DROPPED + one for one in ids])
     dropped = [one for one in ids if rows[CATALOGUE_DROPPED + one] is not None]
     value = describe_database_drop(database, dropped, stamp)

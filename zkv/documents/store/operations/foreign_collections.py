@@ -64,7 +64,7 @@ class Foreign:
 
     def rows_read(self, name: str, query: Find) -> Steps[list[object]]:
         """Describe the rows that each plan of a valid query would read. An absent collection has no plans."""
-        collection = yield from self._unless_view(name, self._state.catalogue.find(Namespace(self._database, name)))
+        collection = yield from self._unless_view(name, self._state.catalogue.find(self._namespace(name)))
         if collection is not None:
             matches = self._matches(name, query, is_valid=True)
             self._planned[name] = query, matches
@@ -80,7 +80,7 @@ class Foreign:
 
     def count(self, name: str) -> Steps[int]:
         """Count the documents of a collection. For a view, count its source collection, without the view's pipeline."""
-        found = yield from self._unless_view(name, count(self._state, Namespace(self._database, name), Query()))
+        found = yield from self._unless_view(name, count(self._state, self._namespace(name), Query()))
         if found is not None:
             return found
         view, inner = self._views[name]
@@ -94,14 +94,14 @@ class Foreign:
             view = found.view
         require_collation(view, self._state.collation)
         resolved = yield from resolve(self._state, view, self._depth)
-        self._views.setdefault(name, (resolved, Foreign(resolved.state, self._database, resolved.depth)))
+        self._views.setdefault(name, (resolved, Foreign(resolved.state, view.namespace.database, resolved.depth)))
         if any(map(is_random, resolved.stages)):
             self._random_views.add(name)
         return None
 
     def location_key(self, name: str) -> Steps[str]:
         """The indexed field that `$geoNear` uses if it has no `key`, or `_id` if the collection does not exist."""
-        collection = yield from self._state.catalogue.current(Namespace(self._database, name))
+        collection = yield from self._state.catalogue.current(self._namespace(name))
         return "_id" if collection is None else location_key(collection)
 
     def with_location_key(self, name: str, stages: Any) -> Steps[Any]:
@@ -112,9 +112,12 @@ class Foreign:
             return stages
         return [{**first, GEO_NEAR: {**spec, "key": (yield from self.location_key(name))}}, *stages[1:]]
 
+    def _namespace(self, name: str) -> Namespace:
+        return self._state.joined(self._database, name)
+
     def _matches(self, name: str, query: Find, *, is_valid: bool = False) -> Matches:
         collated = Query(*query, collation=self._state.collation)
-        return Matches(self._state, Namespace(self._database, name), collated, is_valid=is_valid)
+        return Matches(self._state, self._namespace(name), collated, is_valid=is_valid)
 
 
 def _rows_of(plan: Plan) -> object:

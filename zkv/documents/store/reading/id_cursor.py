@@ -158,7 +158,10 @@ class IdRead:
         """
         if rows[self.key] is None and (self._collection.has_roots or self._others is not None):
             return None
-        return self.whole_batch(rows) if is_current(self._collection, self.bucket, rows[self.index_key]) else None
+        batch = self.whole_batch(rows) if is_current(self._collection, self.bucket, rows[self.index_key]) else None
+        if self._state.catalogue.tenancy.tenant is not None and batch is not None:
+            self._state.catalogue.tenancy.confirm(self._collection)
+        return batch
 
     def continued(self, steps: Steps[T], outcome: object) -> Steps[T]:
         """Run the steps of the same query. If they begin with `request`, its result or error `outcome` answers that."""

@@ -96,6 +96,8 @@ class OpenCollection:
         """
         if is_current(self.collection, bucket, row):
             self.is_confirmed = True
+            if self._catalogue is not None and self._catalogue.tenancy.tenant is not None:
+                self._catalogue.tenancy.confirm(self.collection)
             return
         if not self.is_confirmed or self._catalogue is None:
             raise ChangedCollection

@@ -18,7 +18,7 @@ from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.buckets import BUCKETS
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, DOCUMENT, SLASH, TABLE, is_in_root
+from zkv.documents.store.layout.keys import DOCUMENT, SLASH, TABLE, collection_id_of, is_in_root
 from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import ZkvError
@@ -34,7 +34,7 @@ def cut_oversized(state: StoreState) -> Steps[None]:
     keys = [key for key in (yield from keys_to_cut_at(TABLE, SLASH)) if not is_in_root(key)]
     starts = [info.start for info in shards_of((yield admin.shard_map()), TABLE)]
     borders = [start for start in starts if group_start(start, SLASH) != start]
-    ids = {key[:COLLECTION_ID_BYTES] for key in (*keys, *borders)}
+    ids = {collection_id_of(key) for key in (*keys, *borders)}
     found = [one for one in (yield from state.catalogue.all_names()) if one.id in ids] if ids else []
     yield from each(
         [cut_collection(state.catalogue, one, [key for key in keys if key.startswith(one.id)]) for one in found]

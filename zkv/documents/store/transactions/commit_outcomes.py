@@ -24,7 +24,7 @@ from zkv.core.shard.commands import Delete
 from zkv.core.shard.key_layout import Row
 from zkv.documents.meter import each
 from zkv.documents.store.layout import requests
-from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, SLASH, nearby_outcome_keys, transaction_key
+from zkv.documents.store.layout.keys import SLASH, collection_id_of, nearby_outcome_keys, transaction_key
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retention_times import OUTCOME_TTL_MS, PLACEHOLDER_TTL_MS
 from zkv.documents.store.layout.retryable_writes import OutdatedNumber, RetryId
@@ -111,7 +111,7 @@ class StoredOutcome(NamedTuple):
 
 def common_digits(keys: Iterable[bytes]) -> bytes:
     """The digits with which all these keys begin, if they are those of unsharded collections. Otherwise b""."""
-    found = {key[:DIGITS] if key.startswith(SLASH, COLLECTION_ID_BYTES) else b"" for key in each(list(keys))}
+    found = {key[:DIGITS] if key.startswith(SLASH, len(collection_id_of(key))) else b"" for key in each(list(keys))}
     return found.pop() if len(found) == 1 else b""
 
 

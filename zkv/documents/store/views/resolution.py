@@ -38,7 +38,8 @@ def resolve(state: StoreState, view: View, depth: int = 0) -> Steps[Resolved]:
     """
     if state.collation is not None:
         require_collation(view, state.collation)
-    state = state._replace(catalogue=state.catalogue.acting_for(ALL_RIGHTS), collation=collation_of(view) or SIMPLE)
+    catalogue = state.catalogue.acting_for(ALL_RIGHTS)
+    state = state._replace(catalogue=catalogue, collation=collation_of(view) or SIMPLE, database_of=None)
     state = state._replace(form=None)  # a form describes the documents of the view, and not those of its source
     stages: list[Any] = []
     while True:

@@ -415,6 +415,8 @@ def commit(
     if outcome is None:
         return CommitStatus.OUTDATED
     if outcome.failed is None:
+        if state.catalogue.tenancy.tenant is not None:
+            state.catalogue.tenancy.confirm(collection)
         versions = outcome.results[len(conditions) :]
         if len(operations) <= limits.CACHED_WRITE_OPERATIONS:
             _remember(state, operations, versions[len(rows) :])

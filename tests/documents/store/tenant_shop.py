@@ -1,0 +1,59 @@
+"""The tenants of the app `billing` on a store in memory."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+import bson
+
+from tests.documents.store.shop import Shop
+from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.formats import tenants
+from zkv.core.shard.commands import Delete, Put
+from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.layout import keys, requests
+from zkv.documents.store.layout.collection import Namespace
+from zkv.errors import TableExists
+
+APP = "billing"
+
+
+def invoices_of(name: str) -> Namespace:
+    return Namespace(tenants.database_of(APP, name), "invoices")
+
+
+INVOICES = invoices_of("acme")
+
+
+class TenantShop(Shop):
+    """It begins with the tenant `acme`, which has no collection."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.create("acme")
+
+    def create(self, name: str, app: str = APP) -> str:
+        """Create a tenant, and return its id."""
+        with suppress(TableExists):
+            self.memory.ask(requests.create_table(self.random.random))
+        record = tenants.Record(self.random.randbytes(8).hex(), self.now_ms)
+        self.memory.ask(requests.write([Put(tenants.row_key(app, name), tenants.encode_record(record))]))
+        return record.id
+
+    def drop(self, name: str) -> None:
+        """Delete the tenant row, the name rows and the index rows. The documents stay, as garbage does."""
+        database = tenants.database_of(APP, name)
+        doomed = [tenants.row_key(APP, name)]
+        for one in self.run(self.new_client().collections(database)):
+            doomed += [keys.name_key(*one.namespace), one.roots[0] + keys.INDEXES]
+        self.memory.ask(requests.write([Delete(key) for key in doomed]))
+
+    def block(self, name: str = "acme") -> tuple[Tenant, DocumentStore]:
+        """A new use of a name, and the client's store for it."""
+        tenant = Tenant(APP, name)
+        return tenant, self.client.in_tenant(tenant)
+
+    def all(self, store: DocumentStore, namespace: Namespace = INVOICES, **options: Any) -> list[Mapping[str, Any]]:
+        """The documents that `find` returns."""
+        cursor = self.run(store.find(namespace, **options))
+        return [bson.decode(content) for content in self.run(cursor.next_batch(1_000))]

@@ -1,0 +1,95 @@
+"""Ties the collections of the database APP:NAME to the tenant that has this name (rule 101).
+
+A name row is read together with the tenant row, and a new one requires that row's version. A cached collection needs
+no tenant row: its id shows the tenant's ID, and the drop of the tenant deletes its index row.
+"""
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.client.transactions.reads import ReadValue
+from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.core.formats import collection_ids, tenants
+from zkv.core.shard.atomic_batch import CheckVersion
+from zkv.core.shard.key_layout import Row
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.keys import TABLE
+
+
+class Site(NamedTuple):
+    """Where a database gets new collections: below the `prefix` of its tenant, if any, while the `checks` hold."""
+
+    prefix: bytes = b""
+    checks: tuple[CheckVersion, ...] = ()
+
+    def new_id(self, database: str, uuid: bytes) -> bytes:
+        """Return the id of a new collection."""
+        return collection_ids.new_id_in(self.prefix, uuid) if self.prefix else collection_ids.new_id(database, uuid)
+
+
+SHARED: Final = Site()
+
+
+class Tenancy(NamedTuple):
+    """What an operation knows of tenants beside the stored rows.
+
+    It keeps to the id of `tenant`. `rows` is the buffer of its transaction, which can have created a tenant.
+    """
+
+    tenant: Tenant | None = None
+    rows: TransactionBuffer | None = None
+
+    def keys(self, database: str) -> list[bytes]:
+        """The keys of the rows that `site` needs: that of the tenant row, or none."""
+        named = tenants.tenant_of(database)
+        if named is None:
+            return []
+        key = tenants.row_key(*named)
+        return [] if self.rows is not None and self.rows.has_written(TABLE, key) else [key]
+
+    def site(self, database: str, rows: Mapping[bytes, Row | None]) -> Site:
+        """Decode the rows of `keys`, and bind the operation's tenant to them. Raises NoSuchTenant."""
+        named = tenants.tenant_of(database)
+        if named is None:
+            return SHARED
+        tenant = self._own(database) or Tenant(*named)
+        if self.rows is not None and self.rows.has_written(TABLE, tenant.key):
+            found = tenant.found_in(ReadValue(self.rows.value(TABLE, tenant.key), 0))
+            site = Site(found.prefix)
+        else:
+            version, value = rows[tenant.key] or (0, None)
+            found = tenant.found_in(ReadValue(value, version))
+            site = Site(found.prefix, (found.check,))
+        self._bind(tenant, found.record.id)
+        return site
+
+    def admits(self, collection: Collection) -> bool:
+        """Whether the operation may try this cached collection."""
+        tenant = self._own(collection.namespace.database)
+        return tenant is None or tenant.admits(tenants.id_in(collection.id))
+
+    def confirm(self, collection: Collection) -> None:
+        """Bind the operation's tenant to a collection whose index row a read or a write has found current."""
+        tenant = self._own(collection.namespace.database)
+        if tenant is not None:
+            self._bind(tenant, tenants.id_in(collection.id))
+
+    def _own(self, database: str) -> Tenant | None:
+        return self.tenant if self.tenant is not None and self.tenant.database == database else None
+
+    def _bind(self, tenant: Tenant, tenant_id: str) -> None:
+        if self.rows is None:
+            tenant.bind(tenant_id)
+        else:
+            tenant.bind_at_commit(self.rows, tenant_id)
+
+
+NO_TENANCY: Final = Tenancy()
+
+
+def refuse_in_tenant(database: str, what: str, advice: str) -> None:
+    """Raise DocumentError if this is the database of a tenant, which cannot have `what`."""
+    if tenants.tenant_of(database) is not None:
+        raise DocumentError(f"the tenant database {database} cannot have {what}; {advice}", Code.CommandNotSupported)

@@ -7,10 +7,10 @@ import pytest
 from tests.sim.traces import traces_in_another_process
 from zkv.errors import Effect
 from zkv.lab.checkers.history import ENDLESS_NS
+from zkv.lab.checkers.model_order import Change, Operation, contradiction, emptying
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.gateways import document_model as model
 from zkv.lab.sim.crossed.gateways.document_model import User
-from zkv.lab.sim.crossed.gateways.history import Change, Operation, contradiction, emptying
 from zkv.lab.sim.crossed.gateways.migrations import MIGRATIONS
 from zkv.lab.sim.crossed.gateways.shard_keys import SHARD_KEYS
 from zkv.lab.sim.crossed.gateways.stream_times import STREAM_TIMES

@@ -5,5 +5,6 @@ single keys. `check_all.py` runs its four checkers: `linearizability.py`, `growi
 `stale_reads.py`. Each returns a verdict (`verdict.py`).
 
 The other checkers have records of their own: `serializability.py` and `list_append.py` for transactions,
-`cleared_list.py` for flushes, `expiry.py` for locks and TTLs, and `work_queue.py` for jobs.
+`cleared_list.py` for flushes, `expiry.py` for locks and TTLs, `work_queue.py` for jobs, and `model_order.py` for the
+operations of any model.
 """

@@ -20,6 +20,7 @@ from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.layout import keys
 from zkv.documents.store.operations.restores import SavedRow
 from zkv.errors import Effect, ZkvError
+from zkv.lab.checkers.model_order import Change, Operation, emptying, removal
 from zkv.lab.loads.backups import restore
 from zkv.lab.loads.driver import DATABASE, Document, Driver, MongoSession, Refused, Unanswered
 from zkv.lab.loads.load import Scale, Step, persist
@@ -30,7 +31,6 @@ from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.coverage import Place, Shard
 from zkv.lab.sim.crossed.gateways import document_model as model
 from zkv.lab.sim.crossed.gateways.document_model import User
-from zkv.lab.sim.crossed.gateways.history import Change, Operation, emptying, removal
 from zkv.lab.sim.crossed.gateways.mirror import Mirror
 from zkv.lab.sim.crossed.gateways.orders import ROWS, ROWS_TABLE, Orders
 from zkv.lab.sim.crossed.gateways.use import Family, Use

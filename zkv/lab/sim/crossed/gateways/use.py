@@ -8,11 +8,11 @@ from functools import partial
 from random import Random
 from typing import Final
 
+from zkv.lab.checkers.model_order import Change, Operation, State, contradiction
 from zkv.lab.loads.driver import Driver
 from zkv.lab.loads.load import Load, Scale, Step
 from zkv.lab.sim.backups import State as Rows
 from zkv.lab.sim.crossed.coverage import Place, Shard
-from zkv.lab.sim.crossed.gateways.history import Change, Operation, State, contradiction
 from zkv.lab.sim.crossed.scene import Cause, Loss, Moment, Scene, Table
 from zkv.lab.sim.shortcut_callers import POLL_S
 

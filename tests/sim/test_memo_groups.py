@@ -50,7 +50,6 @@ class Site:
 
 @pytest.fixture
 def cluster(monkeypatch: pytest.MonkeyPatch) -> Iterator[CountedCluster]:
-    monkeypatch.setattr("zkv.client.memoized.now_ms", lambda: int(asyncio.get_running_loop().time() * 1_000))
     monkeypatch.setattr("zkv.lab.sim.environment.row_loader._STALLED", 0)  # a stall can outlast a short TTL
     with closing(CountedCluster((), HostLink(2))) as cluster:
         yield cluster

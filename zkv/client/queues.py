@@ -22,7 +22,7 @@ from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest, ZkvError
 from zkv.net import machine
-from zkv.net.clock import now_ms
+from zkv.net.machine import now_ms
 
 T = TypeVar("T")
 _LOG: Final = job_logger("zkv.queue")

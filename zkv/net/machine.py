@@ -54,6 +54,11 @@ def machine_id() -> str:
     return blake2b(name.encode(), digest_size=6).hexdigest()
 
 
+def now_ms() -> int:
+    """`clock.now_ms` for code that also runs in simulations."""
+    return int(monotonic_s() * 1_000)
+
+
 def random_id() -> int:
     """An unpredictable number of 62 bits."""
     return int.from_bytes(token_bytes(8)) >> 2

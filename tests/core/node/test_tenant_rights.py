@@ -5,7 +5,7 @@ import pytest
 
 from tests.core.node.app_users import TWIN, UUID, AppNodes, name_row
 from tests.core.node.test_app_rights import FOREIGN, OWN, filled, range_reads
-from zkv.core.formats import apps, tenants
+from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.formats.collection_ids import new_id, new_id_in
 from zkv.core.shard import atomic_batch as atomic
 from zkv.core.shard.commands import Delete, Increment, Put
@@ -50,6 +50,8 @@ def test_the_rows_of_a_tenant_need_the_right_on_its_app(nodes: AppNodes, app: st
     job = apps.queue_prefix(tenants.partition_of(app, "acme"), b"tasks:default") + b"body/1"
     rows = {tenants.row_key(app, "acme"): RECORD, collection(app) + b"/d1": b"", data(app) + b"r.f/": b"", job: b""}
     rows[b"catalogue/g" + data(app)] = b""
+    rows |= dict.fromkeys([upkeep.app_key(app), upkeep.lease_key(app), upkeep.work_key(data(app))], b"")
+    rows[upkeep.expiry_key(collection(app), 1)] = NAME
     for key, value in rows.items():
         reads = [nodes.read(key), *range_reads(nodes, key, key + b"\0")[:1]]
         assert {nodes.permits(one) for one in reads} == {"r" in rights}

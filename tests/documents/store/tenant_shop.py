@@ -8,11 +8,12 @@ import bson
 
 from tests.documents.store.shop import Shop
 from zkv.core.client.tenants.tenant import Tenant
-from zkv.core.formats import tenants
-from zkv.core.shard.commands import Delete, Put
+from zkv.core.formats import tenants, upkeep
+from zkv.core.shard.commands import Put
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.layout import keys, requests
+from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.operations import tenant_drops
 from zkv.errors import TableExists
 
 APP = "billing"
@@ -36,17 +37,14 @@ class TenantShop(Shop):
         """Create a tenant, and return its id."""
         with suppress(TableExists):
             self.memory.ask(requests.create_table(self.random.random))
+        self.memory.ask(requests.write([Put(upkeep.app_key(app), b"")]))
         record = tenants.Record(self.random.randbytes(8).hex(), self.now_ms)
         self.memory.ask(requests.write([Put(tenants.row_key(app, name), tenants.encode_record(record))]))
         return record.id
 
     def drop(self, name: str) -> None:
-        """Delete the tenant row, the name rows and the index rows. The documents stay, as garbage does."""
-        database = tenants.database_of(APP, name)
-        doomed = [tenants.row_key(APP, name)]
-        for one in self.run(self.new_client().collections(database)):
-            doomed += [keys.name_key(*one.namespace), one.roots[0] + keys.INDEXES]
-        self.memory.ask(requests.write([Delete(key) for key in doomed]))
+        """Commit the drop. The documents stay as garbage."""
+        assert self.run(tenant_drops.remove(Tenant(APP, name)))
 
     def block(self, name: str = "acme") -> tuple[Tenant, DocumentStore]:
         """A new use of a name, and the client's store for it."""

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.documents.store.tenant_shop import APP, INVOICES, TenantShop, invoices_of
-from zkv.core.formats import tenants
+from zkv.core.formats import tenants, upkeep
 from zkv.errors import NoSuchTenant
 
 
@@ -12,7 +12,8 @@ def test_all_rows_of_a_tenant_lie_in_its_partition() -> None:
     shop.run(shop.client.create_indexes(INVOICES, [{"key": {"number": 1}, "name": "number", "unique": True}]))
     shop.run(shop.client.insert(INVOICES, [{"_id": 1, "number": 7}]))
     assert shop.all(shop.new_client(), filter={"number": 7}) == [{"_id": 1, "number": 7}]
-    assert {tenants.apps.partition_of(key) for key in shop.memory.keys} == {tenants.partition_of(APP, "acme")}
+    keys = set(shop.memory.keys) - {upkeep.app_key(APP)}
+    assert {tenants.apps.partition_of(key) for key in keys} == {tenants.partition_of(APP, "acme")}
 
 
 def test_a_tenant_without_the_collection_reads_as_empty_and_a_missing_one_raises() -> None:

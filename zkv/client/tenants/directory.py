@@ -1,4 +1,4 @@
-"""`app.tenants`, which creates and lists the tenants of an app."""
+"""`app.tenants`, which creates, lists and drops the tenants of an app."""
 
 from collections.abc import AsyncIterator, Iterator
 from typing import Generic, TypeVar
@@ -39,6 +39,13 @@ class _Directory(Generic[C]):
         yield from directory.require_support(known)
         return (yield from directory.create(tenant, known, surroundings(), self._buffer))
 
+    def _drop(self, name: TenantName) -> Steps[bool]:
+        from zkv.documents.store.operations import tenant_drops  # the document store takes long to load
+
+        if self._buffer is not None:
+            raise InvalidRequest("a transaction cannot drop a tenant", advice="call `app.tenants.drop` after it")
+        return tenant_drops.drop(Tenant(self._app, name_text(name)))
+
     def _exists(self, name: TenantName) -> Steps[bool]:
         return directory.exists(Tenant(self._app, name_text(name)), self._buffer)
 
@@ -54,6 +61,13 @@ class Tenants(_Directory[AppConnection]):
     def create(self, name: TenantName) -> bool:
         """Create a tenant. Return False, and change nothing, if one has this name."""
         return run(self._connection.ask, self._create(name))
+
+    def drop(self, name: TenantName) -> bool:
+        """Delete a tenant with its documents, jobs and cached results, at one moment. Return False if there is none.
+
+        The call also frees the space of a small tenant. A worker or a MongoDB gateway frees the rest.
+        """
+        return run(self._connection.ask, self._drop(name))
 
     def exists(self, name: TenantName) -> bool:
         """Return whether a tenant has this name."""
@@ -81,6 +95,10 @@ class AsyncTenants(_Directory[AsyncAppConnection]):
     @awaited_before_commit("tenants", _unawaited)
     async def create(self, name: TenantName) -> bool:
         return await run_async(self._connection.ask, self._create(name))
+
+    @awaited_before_commit("tenants", _unawaited)
+    async def drop(self, name: TenantName) -> bool:
+        return await run_async(self._connection.ask, self._drop(name))
 
     async def exists(self, name: TenantName) -> bool:
         return await run_async(self._connection.ask, self._exists(name))

@@ -38,7 +38,7 @@ class RangeDelete:
 
     def next_request(self) -> KeyRequest[object] | None:
         """Return the deletion of the page that was just read, or else the scan of the next page; None at the end."""
-        return _delete_versions(self._table, self._rows) if self._rows else self._scan.next_request()
+        return delete_versions(self._table, self._rows) if self._rows else self._scan.next_request()
 
     def add_result(self, result: object) -> None:
         """Take the result of the last request: keep the rows of a page for deletion, or count the deleted rows."""
@@ -64,7 +64,7 @@ class RangeDelete:
         return failure
 
 
-def _delete_versions(table: str, rows: tuple[ScanRow, ...]) -> KeyRequest[object]:
+def delete_versions(table: str, rows: Sequence[ScanRow]) -> KeyRequest[object]:
     """Return a request that deletes each row only if it still has the version that the scan has read.
 
     Its result is key -> whether the row was deleted.

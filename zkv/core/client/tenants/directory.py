@@ -11,7 +11,7 @@ from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.tenants.tenant import KnownTenants, Tenant
 from zkv.core.client.transactions.reads import ReadValue
 from zkv.core.client.transactions.transaction import TransactionBuffer
-from zkv.core.formats import apps, tenants
+from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.shard.commands import Put
 from zkv.errors import ConditionFailed
 
@@ -36,6 +36,12 @@ def require_support(known: KnownTenants) -> Steps[None]:
         known.may_create = True
 
 
+def announce(app: str) -> Steps[None]:
+    """Let workers and gateways know that the app has tenants. This must precede each new tenant row."""
+    if (yield ops.get(upkeep.app_key(app), table=apps.TABLE)) is None:
+        yield ops.put(upkeep.app_key(app), b"", table=apps.TABLE)
+
+
 def create(
     tenant: Tenant, known: KnownTenants, around: Surroundings, transaction: TransactionBuffer | None = None
 ) -> Steps[bool]:
@@ -43,6 +49,8 @@ def create(
     value = tenants.encode_record(new_record(around))
     if transaction is not None:
         transaction.require_open()
+    yield from announce(tenant.app)
+    if transaction is not None:
         if (yield from transaction.get(apps.TABLE, tenant.key, check=True)) is not None:
             return False
         transaction.write(apps.TABLE, Put(tenant.key, value))

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from zkv import limits
 from zkv.core.access.rules import Right
-from zkv.core.formats import apps, tenants
+from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.formats.collection_ids import ID_BYTES, new_id
 from zkv.core.node.app_rights.stored_values import (
     DATABASE,
@@ -30,7 +30,7 @@ CATALOGUE: Final = b"catalogue/"
 _BY_ID: Final = rb"(?:catalogue/(?:[dfglu]|h[sw]))?"
 _OF_COLLECTION: Final = re.compile(_BY_ID + rb"([0-9a-f]{%d})" % ID_BYTES)
 _OF_APP: Final = re.compile(_BY_ID + rb"([0-9a-f]{%d}\.(%b)\.)" % (apps.DIGITS, apps.NAME_PATTERN.encode()))
-_OF_DATABASE: Final = re.compile(rb"catalogue/(?:[np]|hn)(%b)\0" % DATABASE)
+_OF_DATABASE: Final = re.compile(rb"catalogue/(?:[anp]|hn)(%b)\0" % DATABASE)
 
 _OUTPUT_LEASE: Final = re.compile(rb"catalogue/ltmp\.out\.[0-9a-f]{24}")  # only its database shows the random name
 # A new collection reads this mark of its name's predecessor, which can be in another database by now.
@@ -152,6 +152,8 @@ class RowNeeds:
         size = 2 if rest.startswith(b"h") else 1
         kind, subject = rest[:size], rest[size:]
         ids: list[Any] = []
+        if kind in (upkeep.WORK, upkeep.EXPIRY, upkeep.LEASE):
+            return  # their reader acts only on rows with the partition's prefix
         if kind == tenants.TENANT_ROW:
             tenants.decode_record(value)
             tenant = (apps.app_in(partition), subject.decode()) if tenants.is_name(subject.decode()) else None
@@ -250,7 +252,7 @@ class RowNeeds:
         elif kind == b"l" and value:
             build = fields_in(value, _BUILD_FIELDS, {})
             self._writes_to(database_of([build["database"], build["collection"]]))
-        elif kind not in (b"f", b"l", b"p", b"u", b"hw"):  # these values concern only their own database
+        elif kind not in (b"a", b"f", b"l", b"p", b"u", b"hw"):  # these values concern only their own database
             raise ValueError("its key is invalid")
 
     def _put_name(self, name: bytes, value: bytes) -> None:

@@ -24,6 +24,7 @@ from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError, WriteConflict
+from zkv.documents.store.catalogue import due_records
 from zkv.documents.store.catalogue.access_rights import ALL, Authority
 from zkv.documents.store.catalogue.collection_cache import InheritedCollections
 from zkv.documents.store.catalogue.eviction import trim
@@ -288,7 +289,7 @@ class Catalogue:
             return (yield from self.change_indexes(collection, collection.indexes, also=[put, *note]))
         operations: list[AtomicOperation] = [
             put,
-            *_loss_of_name(collection),
+            *loss_of_name(collection),
             *_root_marks(new),  # before the other changes of the buckets, which change streams must leave out
             *note,
             *map(Delete, index_row_keys(collection.prefixes), collection.versions),
@@ -340,7 +341,7 @@ class Catalogue:
             operations: list[AtomicOperation] = [
                 Delete(name_key(*source), collection.name_versions[-1]),
                 PutIf(name_key(*target), value, other.name_versions[-1] if other is not None else 0),
-                *_loss_of_name(collection),
+                *loss_of_name(collection),
                 reused_names.loss_row(collection, stamp, is_rename=True),
                 *gain,
                 # The new versions show other clients that the collection has another name.
@@ -367,7 +368,8 @@ class Catalogue:
         """
         changed = collection._replace(indexes=tuple(indexes), next_index=next_index or collection.next_index)
         note = self._noted(collection, collection_event_notes.index_notes(collection, indexes))
-        return (yield from self._change(collection, [*note, *index_rows(changed), *also]))
+        records = due_records.of_indexes(collection, indexes)
+        return (yield from self._change(collection, [*note, *index_rows(changed), *also, *records]))
 
     def change_options(
         self,
@@ -446,7 +448,8 @@ class Catalogue:
             put = PutIf(name_key(*new.namespace), encode_name_row(new), 0)
             gain = yield from reused_names.gain_rows(new, new.namespace, None, self.stamp())
             checks = [*site.checks, *unused_id_checks(new.id)]
-            if (yield from self.write([put, *checks, *_root_marks(new), *gain, *index_rows(new)])):
+            work = due_records.of_work(new) if is_temporary(namespace) else []
+            if (yield from self.write([put, *checks, *_root_marks(new), *gain, *index_rows(new), *work])):
                 return True
             if (yield from _read_row(put.key)) is not None:
                 return False
@@ -464,7 +467,7 @@ class Catalogue:
     ) -> Steps[bool]:
         """Commit a change of the collection and of all its index rows, and return whether its conditions held.
 
-        `losers` are the collections that lose their names by it: `operations` has a `_loss_of_name` for each.
+        `losers` are the collections that lose their names by it: `operations` has a `loss_of_name` for each.
         """
         namespace = collection.namespace
         self.authority.require(Right.WRITE, namespace)
@@ -578,10 +581,11 @@ def _removal(collection: Collection, stamp: int, successor: Collection | None = 
     removed = [Delete(key, version) for key, version in zip(keys, collection.versions, strict=True)]
     name = "\0".join(collection.namespace).encode()
     marks = [Put(CATALOGUE_GARBAGE + collection.id, b""), Put(CATALOGUE_DROPPED + collection.id, name)]
-    return [*reused_names.drop_rows(collection, stamp, successor), *removed, *marks, *_loss_of_name(collection)]
+    marks += due_records.of_work(collection)
+    return [*reused_names.drop_rows(collection, stamp, successor), *removed, *marks, *loss_of_name(collection)]
 
 
-def _loss_of_name(collection: Collection) -> list[AtomicOperation]:
+def loss_of_name(collection: Collection) -> list[AtomicOperation]:
     """Build the operation that adds the collection to the former collections of its name.
 
     Repeated writes look for their outcomes there. A temporary collection needs no such operation.

@@ -6,7 +6,7 @@ After each page of documents or entries, their shard is asked to delete all furt
 example while it keeps changes. The next scan then finds them.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -39,13 +39,13 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retention_times import KEEP_CHANGES_S
 from zkv.errors import ZkvError
 
-_ALL: Final = 2**62
+ALL_REQUESTS: Final = 2**62
 
 
-def collect_garbage() -> Steps[None]:
-    """Delete the rows under all prefixes that are marked as garbage, except rows that a TTL will remove."""
-    marks = yield from rows_with_prefix(CATALOGUE_GARBAGE, limits.GARBAGE_PAGE_ROWS)
-    yield from each([_delete_rows(key.removeprefix(CATALOGUE_GARBAGE), _ALL) for key, _, _ in marks])
+def collect_garbage(within: bytes = b"") -> Steps[None]:
+    """Delete the rows under the marked prefixes that begin with `within`, except rows that a TTL will remove."""
+    marks = yield from rows_with_prefix(CATALOGUE_GARBAGE + within, limits.GARBAGE_PAGE_ROWS)
+    yield from each([_collect(key.removeprefix(CATALOGUE_GARBAGE), ALL_REQUESTS) for key, _, _ in marks])
 
 
 def discard_abandoned_pieces(state: StoreState) -> Steps[None]:
@@ -63,7 +63,7 @@ def collect_own_garbage(state: StoreState) -> Steps[None]:
     """Delete the rest of what this client has dropped. Unlike `collect_garbage`, it reads no marks of others."""
     prefixes = state.garbage.copy()
     state.garbage.clear()
-    yield from each([_delete_rows(prefix, _ALL) for prefix in prefixes])
+    yield from each([_collect(prefix, ALL_REQUESTS) for prefix in prefixes])
 
 
 def delete_some(state: StoreState, prefixes: Sequence[bytes]) -> Steps[None]:
@@ -77,31 +77,43 @@ def delete_some(state: StoreState, prefixes: Sequence[bytes]) -> Steps[None]:
     with suppress(ZkvError):
         for prefix in prefixes:
             if left > 0:
-                left -= yield from _delete_rows(prefix, left)
+                left -= yield from _collect(prefix, left)
 
 
-def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
+def _collect(prefix: bytes, requests_max: int) -> Steps[int]:
     """Delete the rows with a dropped prefix in up to `requests_max` scans and deletes, and return how many it used.
 
-    Rows for which `_expires` holds are left to a TTL. After the last row, the garbage mark of the prefix is deleted.
-    Without that mark, nothing is deleted.
+    After the last row, the garbage mark of the prefix is deleted. Without that mark, nothing is deleted.
     """
     key = CATALOGUE_GARBAGE + prefix
     mark = (yield from read_rows([key]))[key]
     if mark is None:
         return 1
+
+    def is_marked() -> Steps[bool]:  # after a restore, the prefix can be in use again
+        return (yield from read_rows([key]))[key] == mark
+
+    count, is_done = yield from delete_rows(prefix, is_marked, requests_max)
+    if is_done:
+        if SLASH not in prefix:  # a collection, not an index or pieces
+            yield ops.expire(CATALOGUE_DROPPED + prefix, KEEP_CHANGES_S, table=TABLE)
+        yield requests.write([Delete(key, mark.version)])  # a newer mark stands for newer rows
+    return count
+
+
+def delete_rows(prefix: bytes, is_marked: Callable[[], Steps[bool]], requests_max: int) -> Steps[tuple[int, bool]]:
+    """Delete the rows with a prefix in up to `requests_max` scans and deletes. Returns these, and whether all are gone.
+
+    Rows for which `_expires` holds are left to a TTL. A page is deleted only if `is_marked` holds after its scan.
+    """
     progress = RangeDelete(TABLE, start=None, end=None, prefix=prefix)
     onward: DeleteOnward | None = None
     for count in range(requests_max):
         request: KeyRequest[Any] | None = progress.next_request()
         if request is None:
-            if SLASH not in prefix:  # a collection, not an index or pieces
-                yield ops.expire(CATALOGUE_DROPPED + prefix, KEEP_CHANGES_S, table=TABLE)
-            yield requests.write([Delete(key, mark.version)])  # a newer mark stands for newer rows
-            return count
-        # After a restore, the prefix can be in use again. So the mark must have outlasted the scan of these rows.
-        if request.kind != SCAN and (yield from read_rows([key]))[key] != mark:
-            return count
+            return count, True
+        if request.kind != SCAN and not (yield from is_marked()):
+            return count, False
         if request.kind != SCAN and onward is not None:
             yield requests.write([onward])
         result = yield request
@@ -111,7 +123,7 @@ def _delete_rows(prefix: bytes, requests_max: int) -> Steps[int]:
                 yield ops.expire(marker, EARLIER_NAME_TTL_MS / 1_000, table=TABLE)
             result = result._replace(rows=tuple([row for row in result.rows if not _expires(row[0])]))
         progress.add_result(result)
-    return requests_max
+    return requests_max, False
 
 
 def _rest_of_kind(prefix: bytes, page: ScanPage) -> DeleteOnward | None:

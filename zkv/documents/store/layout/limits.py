@@ -112,6 +112,7 @@ EXPIRY_COLLECTIONS = 250  # One round of a gateway checks this many collections 
 TIDIED_COLLECTIONS = 50  # One round of a gateway checks this many collections for abandoned work.
 GARBAGE_PAGE_ROWS = 100  # dropped collections and indexes that are listed at once
 DROP_REQUESTS = 20  # A drop deletes rows with this many requests. Garbage collection deletes the other rows.
+TENANT_DROP_REQUESTS = 200  # The drop of a tenant does so with this many.
 LEASE_MS = 30_000  # after so long without its client, others roll back `$out` or a restore
 # A commit is tried this many times if it meets locks, or writes of documents that its searches do not find.
 COMMIT_ATTEMPTS = 60

@@ -3,7 +3,7 @@
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Any, Final
+from typing import Any
 
 from bson.datetime_ms import DatetimeMS
 
@@ -14,6 +14,7 @@ from zkv.documents.collation.icu_limits import on_indexed_texts
 from zkv.documents.collation.scopes import steps_through
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.catalogue import read_rows
+from zkv.documents.store.catalogue.due_records import dates_prefix, expiry_ms, is_ttl, ttl_ms
 from zkv.documents.store.catalogue.rotation import Rotation
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
@@ -22,9 +23,6 @@ from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 from zkv.documents.store.layout.requests import Steps, first_page
 from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.writing.update_delete_many import modify_all
-from zkv.documents.values import encode_key
-
-_EARLIEST_MS: Final = -(2**63)
 
 
 class _IndexChanged(Exception):
@@ -33,7 +31,7 @@ class _IndexChanged(Exception):
 
 def has_ttl(collection: Collection) -> bool:
     """Whether the collection has a ready ordinary index with `expireAfterSeconds`, so that documents can expire."""
-    return any(map(_has_ttl, collection.ready_indexes))
+    return any(map(is_ttl, collection.ready_indexes))
 
 
 def collections_with_ttl() -> Steps[list[Namespace]]:
@@ -54,12 +52,12 @@ def _row_has_ttl(listed: Collection, row: Row | None) -> bool:
     return False
 
 
-def expire(state: StoreState, collection: Collection) -> Steps[int]:
-    """Delete the expired documents of a collection. Returns their number."""
+def expire(state: StoreState, collection: Collection, most: int = 0) -> Steps[int]:
+    """Delete the expired documents of a collection, or the `most` oldest of each index. Returns their number."""
     deleted = 0
-    for index in filter(_has_ttl, collection.ready_indexes):
+    for index in filter(is_ttl, collection.ready_indexes):
         catalogue = state.catalogue.requiring(collection.namespace, partial(_require_index, collection, index))
-        query = _expired(index, state.environment().now_ms)
+        query = _expired(index, state.environment().now_ms)._replace(limit=most)
         deletion = modify_all(state._replace(catalogue=catalogue), collection.namespace, query, None)
         with suppress(_IndexChanged):
             deleted += (yield from steps_through(on_indexed_texts, deletion))[1]
@@ -70,30 +68,17 @@ def first_expiry_ms(state: StoreState, collection: Collection) -> Steps[float]:
     """Return when the first document expires, from the earliest date in each TTL index. Without one, it is infinite."""
     lookups = [
         _first_expiry_ms(prefix, index)
-        for index in filter(_has_ttl, collection.ready_indexes)
+        for index in filter(is_ttl, collection.ready_indexes)
         for prefix in sorted({collection.entry_prefix(bucket, index) for bucket in range(len(collection.prefixes))})
     ]
     return min((yield from state.run_all(lookups)), default=inf)
 
 
 def _first_expiry_ms(prefix: bytes, index: Index) -> Steps[float]:
-    """An encoded date is the byte of its type and an integer. So two of them differ by their milliseconds."""
     ((_, descending),) = index.fields
-    earliest = encode_key(DatetimeMS(_EARLIEST_MS), descending=descending)
-    dates = prefix + earliest[:1]
+    dates = dates_prefix(prefix, index)
     page = yield from first_page(dates, after_prefix(dates), limit=1, reverse=descending)
-    if not page.rows:
-        return inf
-    found = page.rows[0][0][len(prefix) : len(prefix) + len(earliest)]
-    return _EARLIEST_MS + abs(int.from_bytes(found, "big") - int.from_bytes(earliest, "big")) + _ttl_ms(index)
-
-
-def _ttl_ms(index: Index) -> int:
-    return round(float(index.options["expireAfterSeconds"]) * 1_000)
-
-
-def _has_ttl(index: Index) -> bool:
-    return index.options.get("expireAfterSeconds") is not None and not index.kind  # a location is no date
+    return expiry_ms(prefix, index, page.rows[0][0]) if page.rows else inf
 
 
 def _require_index(before: Collection, index: Index, collection: Collection | None) -> None:
@@ -105,7 +90,7 @@ def _require_index(before: Collection, index: Index, collection: Collection | No
 def _expired(index: Index, now_ms: int) -> Query:
     """Build the query for the documents in this TTL index whose date is at least `expireAfterSeconds` old."""
     ((path, _),) = index.fields
-    limit_ms = now_ms - _ttl_ms(index)
+    limit_ms = now_ms - ttl_ms(index)
     given: dict[str, Any] = dict(index.partial_filter or {})
     if path in given:
         given["$and"] = [{path: given.pop(path)}, *given.get("$and", ())]

@@ -20,6 +20,7 @@ from zkv.core.shard.commands import ConditionError, Delete, Failed, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge, WriteConflict
 from zkv.documents.store.capped.options import Cap, cap_of, refuse_in_transaction
+from zkv.documents.store.catalogue import due_records
 from zkv.documents.store.catalogue.catalogue import check, is_current
 from zkv.documents.store.catalogue.forms import first_marks
 from zkv.documents.store.catalogue.state import StoreState, attempts
@@ -50,6 +51,7 @@ from zkv.documents.store.writing.retries_after_drop import read_former, without_
 from zkv.documents.store.writing.row_operations import (
     Change,
     NewMultikey,
+    added_entries,
     homes_of,
     operations_of,
     record,
@@ -309,6 +311,8 @@ def _commit_all(
             *conditions,
             *operations_of(collection, changes, owners, number, describes=journal is None),
         ]
+        if collection.indexes and due_records.is_of_tenant(collection):
+            operations += due_records.of_entries(collection, added_entries(changes), state.environment().now_ms)
         steps = commit(state, collection, buckets, operations, recorded, in_parts=in_parts)
         result = yield from (in_turn(state, collection, buckets, steps) if homes else steps)
     except (OutOfDiskSpace, QuotaExceeded) as error:

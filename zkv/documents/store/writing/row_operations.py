@@ -4,7 +4,7 @@ A new document is put on condition that its key is absent, and a changed one on 
 was read. `unique_keys` builds the operations that keep a unique index free of duplicates.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
@@ -163,6 +163,11 @@ def homes_of(collection: Collection, changes: Sequence[Change]) -> list[int]:
         (collection.bucket(one.encoded_id), one.bucket) for one in changes if one.before is None or one.after is None
     ]
     return sorted({home for home, bucket in pairs if home != bucket})
+
+
+def added_entries(changes: Sequence[Change]) -> Iterator[tuple[int, bytes]]:
+    """The keys of the entries that these changes store, each with the bucket of its document."""
+    return ((one.bucket, entry.key) for one in changes for entry in one.entries if not isinstance(entry, Delete))
 
 
 def shared_entries(collection: Collection, changes: Sequence[Change]) -> list[bytes]:

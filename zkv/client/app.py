@@ -168,16 +168,35 @@ class App:
         return runners.run(self._connection.ask, paused_queues(self._tasks))
 
     @overload
-    def collection(self, name: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "Collection": ...
+    def collection(
+        self, name: str, *, per_tenant: bool = False, codec_options: "CodecOptions[Any] | None" = None
+    ) -> "Collection": ...
     @overload
     def collection(
-        self, name: str, model: type[T], *, indexes: "Indexes" = (), times: "Times" = "exact", as_stored: bool = False
+        self,
+        name: str,
+        *,
+        per_tenant: Literal[True],
+        indexes: "Indexes",
+        codec_options: "CodecOptions[Any] | None" = None,
+    ) -> "Collection": ...
+    @overload
+    def collection(
+        self,
+        name: str,
+        model: type[T],
+        *,
+        per_tenant: bool = False,
+        indexes: "Indexes" = (),
+        times: "Times" = "exact",
+        as_stored: bool = False,
     ) -> "TypedCollection[T]": ...
     def collection(
         self,
         name: str,
         model: type[T] | None = None,
         *,
+        per_tenant: bool = False,
         indexes: "Indexes" = (),
         times: "Times" = "exact",
         as_stored: bool = False,
@@ -186,7 +205,8 @@ class App:
         """Return a collection of documents, which its first insert creates. This sends no request.
 
         - `model`: a pydantic model, dataclass or Struct, which the collection takes and returns instead of dicts.
-        - `indexes` of the model: names of fields, or `Index` objects. They are created before the first write.
+        - `per_tenant`: each tenant has its own collection, and each call uses that of the current `tenant`.
+        - `indexes`, with a model or `per_tenant`: names of fields, or `Index` objects. No write happens without them.
         - `times`: "exact" refuses a datetime of the model unless it is in UTC and has whole milliseconds. "utc"
           converts it. "naive" is for datetimes without a zone, and also drops their microseconds.
         - `as_stored`: filters see stored values, a replacement keeps no field, None counts in a unique index, a dropped
@@ -195,8 +215,15 @@ class App:
         """
         database = self.client.documents(self._name, codec_options=codec_options)
         database._scope = database._scope._replace(ask=self._connection.ask)
-        collection = database.collection(name, model, indexes=indexes, times=times, as_stored=as_stored)
-        self._declared.add_collection(collection)
+        self._declared.require_placement(name, per_tenant)
+        collection: Collection | TypedCollection[T]
+        if per_tenant:
+            from zkv.client.tenants.collections import open_per_tenant
+
+            collection = open_per_tenant(database[name], model, indexes, times, as_stored)
+        else:
+            collection = database.collection(name, model, indexes=indexes, times=times, as_stored=as_stored)
+        self._declared.add_collection(collection, per_tenant=per_tenant)
         return collection
 
     @overload

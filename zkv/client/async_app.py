@@ -131,16 +131,35 @@ class AsyncApp:
         return await runners.run_async(self._connection.ask, paused_queues(self._tasks))
 
     @overload
-    def collection(self, name: str, *, codec_options: "CodecOptions[Any] | None" = None) -> "AsyncCollection": ...
+    def collection(
+        self, name: str, *, per_tenant: bool = False, codec_options: "CodecOptions[Any] | None" = None
+    ) -> "AsyncCollection": ...
     @overload
     def collection(
-        self, name: str, model: type[T], *, indexes: "Indexes" = (), times: "Times" = "exact", as_stored: bool = False
+        self,
+        name: str,
+        *,
+        per_tenant: Literal[True],
+        indexes: "Indexes",
+        codec_options: "CodecOptions[Any] | None" = None,
+    ) -> "AsyncCollection": ...
+    @overload
+    def collection(
+        self,
+        name: str,
+        model: type[T],
+        *,
+        per_tenant: bool = False,
+        indexes: "Indexes" = (),
+        times: "Times" = "exact",
+        as_stored: bool = False,
     ) -> "AsyncTypedCollection[T]": ...
     def collection(
         self,
         name: str,
         model: type[T] | None = None,
         *,
+        per_tenant: bool = False,
         indexes: "Indexes" = (),
         times: "Times" = "exact",
         as_stored: bool = False,
@@ -148,8 +167,15 @@ class AsyncApp:
     ) -> "AsyncCollection | AsyncTypedCollection[T]":
         database = self.client.documents(self._name, codec_options=codec_options)
         database._scope = database._scope._replace(ask=self._connection.ask)
-        collection = database.collection(name, model, indexes=indexes, times=times, as_stored=as_stored)
-        self._declared.add_collection(collection)
+        self._declared.require_placement(name, per_tenant)
+        collection: AsyncCollection | AsyncTypedCollection[T]
+        if per_tenant:
+            from zkv.client.tenants.collections import open_per_tenant
+
+            collection = open_per_tenant(database[name], model, indexes, times, as_stored)
+        else:
+            collection = database.collection(name, model, indexes=indexes, times=times, as_stored=as_stored)
+        self._declared.add_collection(collection, per_tenant=per_tenant)
         return collection
 
     @overload

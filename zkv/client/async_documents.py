@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterator, Sequence
 from functools import partial, wraps
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
 from zkv.client.async_metering import run_metered
@@ -140,8 +141,10 @@ class AsyncDatabase:
 def _awaited(
     source: Callable[Concatenate[CollectionMethods, P], Steps[T]],
 ) -> Callable[Concatenate["AsyncCollection", P], Coroutine[Any, Any, T]]:
+    steps_of: Callable[[CollectionMethods], Callable[P, Steps[T]]] = attrgetter(source.__name__)
+
     async def method(self: "AsyncCollection", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return await _run(self._scope, source(self._methods, *args, **kwargs))
+        return await _run(self._scope, steps_of(self._methods)(*args, **kwargs))
 
     return like(source, method)
 
@@ -195,7 +198,7 @@ class AsyncCollection(CollectionAttributes[AsyncAsk]):
     drop = _write(CollectionMethods.drop)
 
     def within(self, txn: AsyncTransaction) -> "AsyncCollection":
-        return AsyncCollection(_within(self._scope, txn), self._namespace)
+        return AsyncCollection(_within(self._scope, txn), self._namespace, self._methods_in)
 
     @strict
     def find(

@@ -6,6 +6,8 @@ from collections.abc import Hashable
 from typing import Any, Final, NamedTuple, Protocol
 from weakref import WeakKeyDictionary
 
+from zkv.core.formats import tenants
+
 _NAMESAKES_MAX: Final = 8  # a function can make another class of one name for each request; the latest ones count
 
 
@@ -51,9 +53,12 @@ class DeclaredModels:
     def __init__(self) -> None:
         self._by_collection: dict[Hashable, CollectionModels] = {}
 
-    def of(self, collection: Hashable) -> CollectionModels:
-        """Return those of the collection with this full name."""
-        return self._by_collection.get(collection) or self._by_collection.setdefault(collection, CollectionModels())
+    def of(self, collection: tuple[str, str], *, per_tenant: bool = False) -> CollectionModels:
+        """Return those of the collection with this database and name. All tenants of an app have the same ones."""
+        database, name = collection
+        app = tenants.app_of_database(database)
+        key = app, name, per_tenant or app != database
+        return self._by_collection.get(key) or self._by_collection.setdefault(key, CollectionModels())
 
 
 def models_of(client: object) -> DeclaredModels:

@@ -7,6 +7,7 @@ import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial, wraps
+from operator import attrgetter
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, NamedTuple, ParamSpec, TypeVar, cast, get_args
 
@@ -17,11 +18,14 @@ from zkv.client.declared_models import DeclaredModels
 from zkv.client.runners import Ask
 from zkv.client.shared_methods import defined_by
 from zkv.client.slow_query_log import log_slow_query
+from zkv.client.tenants.context import ENTRIES, tenants_in
 from zkv.client.transaction import Transaction, require_no_generator, transact
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps, mark_awaited
+from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.client.transactions.hot_rows import of_kind
 from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.documents.callers import compare_by
 from zkv.documents.environment import Environment
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, refusal_for
 from zkv.documents.meter import CURRENT, Meter
@@ -55,6 +59,7 @@ A = TypeVar("A", bound=Callable[..., Any])  # the `ask` of a client
 F = TypeVar("F", bound=Callable[..., Any])
 P = ParamSpec("P")
 T = TypeVar("T")
+compare_by(ENTRIES, tenants_in)
 
 
 def environment(report_slow: Callable[[SlowQuery], None] | None = None) -> Environment:
@@ -77,6 +82,7 @@ class Scope(NamedTuple, Generic[A]):
 
     `ask` submits requests, and `client_store` returns the client's document store. In a transaction, `buffer` is that
     of the attempt, and `run_joined` runs an operation in it. Only the collections of apps have `add_migration`.
+    A handle that is bound to a `tenant` has a namespace in its database.
     """
 
     ask: A
@@ -86,10 +92,16 @@ class Scope(NamedTuple, Generic[A]):
     run_joined: Callable[[Steps[Any]], Any] | None = None
     add_migration: Callable[[Spec, Callable[..., Any]], None] | None = None
     models: DeclaredModels | None = None
+    tenant: Tenant | None = None
 
     def store(self) -> DocumentStore:
         """Return the store for an operation that begins now. Raises InvalidRequest if the transaction has ended."""
-        return self.client_store() if self.buffer is None else join(self.buffer, self.client_store()).store
+        store = self.client_store() if self.buffer is None else join(self.buffer, self.client_store()).store
+        return store if self.tenant is None else store.in_tenant(self.tenant)
+
+    def outer_store(self) -> DocumentStore:
+        """Return the store for an operation that is no part of the transaction, if there is one."""
+        return self.client_store() if self.tenant is None else self.client_store().in_tenant(self.tenant)
 
     def in_this_process(self) -> "Scope[A]":
         """Return a copy of the scope that raises Forked in a forked child. Cursors use it."""
@@ -104,14 +116,14 @@ class Scope(NamedTuple, Generic[A]):
         def run_joined(steps: "Steps[Any]") -> Any:  # without quotes, each call would build the type
             return txn._run(ask, joined.within(txn._buffer, steps), txn._timeout_s)
 
-        return Scope(self.ask, self.client_store, self.types, txn._buffer, run_joined, None, self.models)
+        return Scope(self.ask, self.client_store, self.types, txn._buffer, run_joined, None, self.models, self.tenant)
 
     def id_read(self, namespace: Namespace, filter: object) -> IdRead | None:
         """The one read that usually answers `find_one(filter)`, without a cursor or a meter, or None."""
         if type(filter) is not dict or self.buffer is not None or self.types.has_options:
             return None
         try:
-            return self.client_store().id_read(namespace, filter)
+            return self.outer_store().id_read(namespace, filter)
         except LIMITS_OF_PYTHON as exceeded:
             raise refusal_for(exceeded) from None
 
@@ -207,9 +219,15 @@ class TakesMigrations(Generic[A]):
 
 
 class CollectionAttributes(TakesMigrations[A]):
-    """The base of Collection and AsyncCollection, with the attributes that need no request."""
+    """The base of Collection and AsyncCollection, with the attributes that need no request.
 
-    def __init__(self, scope: Scope[A], namespace: Namespace) -> None:
+    `methods_in` makes its methods for a scope, if they are not the usual ones.
+    """
+
+    def __init__(
+        self, scope: Scope[A], namespace: Namespace, methods_in: Callable[[Scope[A]], CollectionMethods] | None = None
+    ) -> None:
+        self._methods_in = methods_in
         self._scope = scope
         self._namespace = namespace
 
@@ -220,6 +238,8 @@ class CollectionAttributes(TakesMigrations[A]):
 
     @property
     def _methods(self) -> CollectionMethods:
+        if self._methods_in is not None:
+            return self._methods_in(self._scope)
         return CollectionMethods(self._scope.store(), self._namespace, self._scope.types)
 
     def _id_read(self, filter: object) -> IdRead | None:
@@ -316,8 +336,10 @@ def _run(scope: Scope[Ask], steps: Steps[T]) -> T:
 def _blocking(
     source: Callable[Concatenate[CollectionMethods, P], Steps[T]],
 ) -> Callable[Concatenate["Collection", P], T]:
+    steps_of: Callable[[CollectionMethods], Callable[P, Steps[T]]] = attrgetter(source.__name__)
+
     def method(self: "Collection", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return _run(self._scope, source(self._methods, *args, **kwargs))
+        return _run(self._scope, steps_of(self._methods)(*args, **kwargs))
 
     return like(source, method)
 
@@ -369,7 +391,7 @@ class Collection(CollectionAttributes[Ask]):
 
     def within(self, txn: Transaction) -> "Collection":
         """Return this collection in a transaction: `orders.within(txn).insert_one(order)`."""
-        return Collection(_within(self._scope, txn), self._namespace)
+        return Collection(_within(self._scope, txn), self._namespace, self._methods_in)
 
     @strict
     def find(

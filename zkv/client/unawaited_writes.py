@@ -39,13 +39,18 @@ def awaited_before_commit(owner: str, unawaited_of: Unawaited) -> Callable[[F], 
             unawaited.append(name)
             return run(unawaited, args, kwargs)
 
-        _mark_as_async(begin)
+        mark_as_async(begin)
         return cast(F, begin)
 
     return decorate
 
 
-def _mark_as_async(function: Callable[..., Any]) -> None:
+def is_async(function: Callable[..., Any]) -> bool:
+    """Whether the function is an `async def`, or wraps one."""
+    return inspect.iscoroutinefunction(inspect.unwrap(function))
+
+
+def mark_as_async(function: Callable[..., Any]) -> None:
     """Let `unittest.mock` and other libraries treat the function as an `async def`."""
     if sys.version_info >= (3, 12):
         inspect.markcoroutinefunction(function)

@@ -5,13 +5,14 @@ running operation, because only its runner can pause it.
 """
 
 from collections.abc import Callable
-from contextvars import Context, copy_context
+from contextvars import Context, ContextVar, copy_context
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from zkv.documents.meter import CURRENT, Meter
 
 T = TypeVar("T")
+_MEANINGS: Final[dict[ContextVar[Any], Callable[[Any], object]]] = {CURRENT: lambda _: None}
 
 
 def call_for(caller: Context, function: Callable[..., T], *arguments: Any) -> T:
@@ -24,11 +25,22 @@ def for_this_caller(function: Callable[..., T]) -> Callable[..., T]:
     return partial(call_for, copy_context(), function)
 
 
+def compare_by(variable: ContextVar[T], meaning: Callable[[T], object]) -> None:
+    """Let two values of one of zkv's own variables count as the same if they have an equal `meaning`."""
+    _MEANINGS[variable] = meaning
+
+
 def have_same_variables(one: Context, other: Context) -> bool:
-    """Whether each variable but the meter has the same object in both. Equal objects can still behave differently."""
+    """Whether each variable of a program has the same object in both. Equal objects can still behave differently."""
     return len(one) == len(other) and all(
-        name is CURRENT or (name in other and other[name] is value) for name, value in one.items()
+        name in other and (other[name] is value or _mean_the_same(name, value, other[name]))
+        for name, value in one.items()
     )
+
+
+def _mean_the_same(variable: ContextVar[T], one: T, other: T) -> bool:
+    meaning = _MEANINGS.get(variable)
+    return meaning is not None and meaning(one) == meaning(other)
 
 
 def _metered(meter: Meter, function: Callable[..., T], arguments: tuple[Any, ...]) -> T:

@@ -9,12 +9,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 from zkv.client.tasks.definitions import is_defined_again
+from zkv.errors import InvalidRequest
 
 if TYPE_CHECKING:  # bson is loaded at the first use
     from zkv.client.documents import CollectionAttributes
+    from zkv.client.models.indexes import DeclaredIndexes
     from zkv.client.models.methods import Declaration, TypedAttributes
     from zkv.documents.migrations import Migration
     from zkv.documents.python_types import PythonTypes
+    from zkv.documents.store.layout.bson_codec import Document
 
 
 @dataclass
@@ -23,6 +26,20 @@ class DeclaredCollection:
 
     models: "list[Declaration[Any]]" = field(default_factory=list)
     migrations: "list[Migration]" = field(default_factory=list)
+    indexes: "list[DeclaredIndexes]" = field(
+        default_factory=list
+    )  # of each model, and of each handle of dicts with some
+    per_tenant: bool = False
+
+    @property
+    def declares_indexes(self) -> bool:
+        """Whether the code says which indexes it has. A handle of dicts without `indexes` does not."""
+        return bool(self.indexes)
+
+    @property
+    def specs(self) -> "list[Document]":
+        """All declared indexes, as the store takes them."""
+        return [spec for one in self.indexes for spec in one.specs]
 
 
 class _Registered(NamedTuple):
@@ -46,10 +63,25 @@ class Declarations:
 
     def __init__(self) -> None:
         self._models: WeakKeyDictionary[Declaration[Any], None] = WeakKeyDictionary()
+        self._indexes_of_dicts: WeakKeyDictionary[DeclaredIndexes, str] = WeakKeyDictionary()
         self._migrations: list[_Registered] = []
+        self.per_tenant: dict[str, bool] = {}  # for each collection that has had a handle, by its name
 
-    def add_collection(self, handle: "CollectionAttributes[Any] | TypedAttributes[Any, Any]") -> None:
+    def require_placement(self, name: str, per_tenant: object) -> None:
+        """Raise InvalidRequest unless the collection may be opened with this option `per_tenant`."""
+        if not isinstance(per_tenant, bool):
+            raise InvalidRequest(f"per_tenant must be True or False, not {per_tenant!r}")
+        if self.per_tenant.get(name, per_tenant) != per_tenant:
+            advice = "give all its handles the same `per_tenant`; `app.client.documents(app.name)` has the shared ones"
+            raise InvalidRequest(f"the collection {name} is declared both as shared and as per_tenant", advice=advice)
+
+    def add_collection(
+        self, handle: "CollectionAttributes[Any] | TypedAttributes[Any, Any]", *, per_tenant: bool = False
+    ) -> None:
         """Register a new handle, and let it take migrations."""
+        self.per_tenant[handle.name] = per_tenant
+        if (indexes := getattr(handle, "_indexes", None)) is not None:
+            self._indexes_of_dicts[indexes] = handle.name
         model = getattr(handle, "_declared", None)
         if model is not None:
             self._models[model] = None
@@ -58,18 +90,28 @@ class Declarations:
 
     def include(self, other: "Declarations") -> None:
         """Add what another object of the same app has declared."""
+        for name, per_tenant in other.per_tenant.items():
+            self.require_placement(name, per_tenant)
+        self.per_tenant.update(other.per_tenant)
+        self._indexes_of_dicts.update(other._indexes_of_dicts)
         self._models.update(other._models)
         self._migrations += other._migrations
 
     def collections(self) -> dict[str, DeclaredCollection]:
-        """Return the collections that have a model or a migration, by their names."""
+        """Return the collections that have a model, indexes or a migration, by their names."""
         gc.collect()  # or a handle that the program has dropped would count by chance
         found: dict[str, DeclaredCollection] = defaultdict(DeclaredCollection)
         for reference in self._models.keyrefs():  # a copy, because other threads can open collections
             if (model := reference()) is not None:
                 found[model.namespace.collection].models.append(model)
+                found[model.namespace.collection].indexes.append(model.indexes)
+        for of_dicts in self._indexes_of_dicts.keyrefs():
+            if (indexes := of_dicts()) is not None:
+                found[self._indexes_of_dicts[indexes]].indexes.append(indexes)
         for one in self._migrations:
             found[one.collection].migrations.append(one.migration)
+        for name, collection in found.items():
+            collection.per_tenant = self.per_tenant[name]
         return dict(found)
 
     def _add_migration(

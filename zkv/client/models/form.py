@@ -7,9 +7,10 @@ stand for the stored ones. A document that is no valid model, or is of another k
 import logging
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
+from copy import copy
 from datetime import date, datetime
-from functools import cached_property, lru_cache, partial
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from functools import cached_property, lru_cache, partial, wraps
+from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
 
 from bson import Binary, Decimal128, Int64, ObjectId
 
@@ -47,10 +48,21 @@ from zkv.documents.values.order import NUMBER
 from zkv.errors import CodecError
 
 M = TypeVar("M")
+T = TypeVar("T")
 _Spec = Mapping[str, Any]
 _log: Final = logging.getLogger("zkv.models")
 _CACHED: Final = 256  # sets of paths; the keys of a dict can make any number of them
 _NOT_PATHS: Final = LOGICAL | {"$expr", "$text", "$comment"}
+
+
+def _of_model(compute: "Callable[[ModelForm[Any]], T]") -> "cached_property[T]":
+    """A cached property that depends only on the model. The copies of `ModelForm.for_tenant` share its value."""
+
+    @wraps(compute)
+    def shared(form: "ModelForm[Any]") -> T:
+        return compute(form) if form._original is None else cast(T, getattr(form._original, compute.__name__))
+
+    return cached_property(shared)
 
 
 class ModelForm(Generic[M]):
@@ -59,6 +71,7 @@ class ModelForm(Generic[M]):
     def __init__(self, mapping: ModelMapping[M], others: "Callable[[], Sequence[ModelForm[Any]]]" = tuple) -> None:
         self.mapping = mapping
         self._others = others
+        self._original: ModelForm[M] | None = None
         self._is_steady: dict[object, bool] = {}  # by default factory
         self._shared: dict[ModelForm[Any], frozenset[str]] = {}
         self.shape = Shape(mapping.model)
@@ -69,6 +82,13 @@ class ModelForm(Generic[M]):
         self.unbuildable: set[tuple[bytes, str]] = set()
         self.guarded: Collection | None = None  # a write has listed the usual guard indexes of this state
         self._selector = lru_cache(_CACHED)(partial(selector, mapping))
+
+    def for_tenant(self) -> "ModelForm[M]":
+        """Return a form that shares what follows from the model, and has learned nothing about a collection."""
+        form = copy(self)
+        form._original, form.postponed, form.unbuildable, form.guarded = self, {}, set(), None
+        vars(form).pop("renames", None)
+        return form
 
     def selector(self, deviation: Deviation) -> bytes:
         """Return the encoded filter for the stored documents with this deviation."""
@@ -109,7 +129,7 @@ class ModelForm(Generic[M]):
             self._shared[owner] = shared_names(self.fields, owner.fields)
         return self._shared[owner]
 
-    @cached_property
+    @_of_model
     def _kinds(self) -> "tuple[list[ModelForm[Any]], list[ModelForm[Any]]]":
         """The declared models of this kind, and those of other kinds."""
         others = self._others()
@@ -233,7 +253,7 @@ class ModelForm(Generic[M]):
         merged = merge.fields((stored, shown, new), mapping.model, mapping.fields, written, mapping.load)
         return {"_id": None} | merged | {"_id": stored["_id"]}
 
-    @cached_property
+    @_of_model
     def own_renames(self) -> set[Rename]:
         """The records of the fields that this model has renamed."""
         return renames_in(self.mapping.model, self.mapping.fields, self.mapping.fields_of)
@@ -243,17 +263,17 @@ class ModelForm(Generic[M]):
         """The `own_renames` that writes store, and those that writes have found in the collection."""
         return of_writes(self.own_renames)
 
-    @cached_property
+    @_of_model
     def names(self) -> frozenset[str]:
         """The top-level names of a document in the model's form."""
         return frozenset(["_id", *(one.stored for one in self.mapping.fields)])
 
-    @cached_property
+    @_of_model
     def reads_undeclared(self) -> bool:
         """Whether a validator gets the fields that the model does not declare."""
         return converts_objects(self.mapping.model)
 
-    @cached_property
+    @_of_model
     def _nested_names(self) -> frozenset[str]:
         """The names of the fields within which a replacement has something to keep."""
         fields = self.mapping.fields
@@ -262,12 +282,12 @@ class ModelForm(Generic[M]):
         ]
         return frozenset(["_id", *nested])
 
-    @cached_property
+    @_of_model
     def reads_text_ids(self) -> bool:
         """Whether the model reads a text in `_id` as a value of another type."""
         return self.text_field("_id") is not None
 
-    @cached_property
+    @_of_model
     def ids_need_plan(self) -> bool:
         """Whether the model can read a text in `_id` as another text, or a number as a value of another type."""
         found = self.deviations("_id")

@@ -38,7 +38,7 @@ class IndexUpkeep:
         self, scope: Scope[Any], store: DocumentStore, namespace: Namespace, indexes: DeclaredIndexes, form: Form | None
     ) -> None:
         self._form = form
-        self._store, self._client_store = store, scope.client_store()
+        self._store, self._client_store = store, scope.outer_store()
         self._is_in_transaction = scope.buffer is not None
         self._namespace, self._indexes = namespace, indexes
 
@@ -102,7 +102,7 @@ class IndexUpkeep:
         A TTL index begins to delete documents, so only a transaction or a query with a hint builds it.
         """
         declarations = self._declarations
-        if self._form is None and not self._is_in_transaction:
+        if not self._indexes.are_built_by_reads and not self._is_in_transaction:
             return
         creates = self._is_in_transaction or self._indexes.has_search
         if not creates and self._indexes.was_absent and self._client_store.cached(self._namespace) is None:

@@ -1,6 +1,7 @@
 """The indexes that are declared with a typed collection."""
 
 from collections.abc import Mapping, Sequence
+from copy import copy
 from functools import cached_property
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, TypeAlias, Union, get_args, get_origin
@@ -10,13 +11,14 @@ import msgspec
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.queries import Translation
 from zkv.documents.methods import IndexKeys, index_spec, sort_fields
+from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import NOT_NULL, Collection
 from zkv.errors import InvalidRequest
 
 
 class Index:
-    """An index of a typed collection, with the arguments of `create_index`: `Index("email", unique=True)`."""
+    """An index that a collection declares, with the arguments of `create_index`: `Index("email", unique=True)`."""
 
     def __init__(self, keys: IndexKeys, **options: Any) -> None:
         self.keys = keys
@@ -27,18 +29,33 @@ Indexes: TypeAlias = Sequence[Index | str]
 
 
 class DeclaredIndexes:
-    """The indexes of a model as the store takes them, and the states of the collection that `IndexUpkeep` has checked.
+    """The indexes of a handle as the store takes them, and the states of the collection that `IndexUpkeep` has checked.
+
+    A handle of dicts has `types` in place of a `mapping`.
 
     `readable` is the last state that needed no work before a read, and `prepared` before a write. `writable` is the
     last one in which no index blocked. They begin as False, because None stands for a collection that is not cached.
     """
 
-    def __init__(self, mapping: ModelMapping[Any], indexes: Indexes) -> None:
+    def __init__(self, mapping: ModelMapping[Any] | None, indexes: Indexes, types: PythonTypes = DEFAULT_TYPES) -> None:
         if not isinstance(indexes, list | tuple) or not all(isinstance(one, Index | str) for one in indexes):
             raise InvalidRequest('indexes must be a list such as ["name", zkv.Index("email", unique=True)]')
         self._mapping = mapping
+        self._types = types
+        self._original: DeclaredIndexes | None = None
         self._indexes = [Index(one) if isinstance(one, str) else one for one in indexes]
         self.is_empty = not indexes
+        self.are_built_by_reads = mapping is None or not mapping.as_stored
+        self._begin()
+
+    def for_tenant(self) -> "DeclaredIndexes":
+        """Return the same indexes for another collection."""
+        indexes = copy(self)
+        indexes._original = self
+        indexes._begin()
+        return indexes
+
+    def _begin(self) -> None:
         self.was_absent = False  # the collection, at the last read that has looked for it
         self.readable: Collection | Literal[False] = False
         self.prepared: Collection | Literal[False] = False
@@ -47,23 +64,27 @@ class DeclaredIndexes:
     @cached_property
     def specs(self) -> list[Document]:
         """The indexes as the store takes them. Raises CodecError."""
+        if self._original is not None:
+            return self._original.specs
+        if self._mapping is None:
+            return [decode(encode(self._types.given(index_spec(one.keys, one.options)))) for one in self._indexes]
         with self._mapping.refusing("a declared index is invalid"):
-            return [self._spec(one) for one in self._indexes]
+            return [self._spec(self._mapping, one) for one in self._indexes]
 
     @cached_property
     def has_search(self) -> bool:
         """Whether there is an index of texts or locations."""
         return any(kind in ("text", "2d", "2dsphere") for spec in self.specs for kind in spec["key"].values())
 
-    def _spec(self, index: Index) -> Document:
-        translation, options = Translation(self._mapping), dict(index.options)
+    def _spec(self, mapping: ModelMapping[Any], index: Index) -> Document:
+        translation, options = Translation(mapping), dict(index.options)
         if "partialFilterExpression" in options:
             options["partialFilterExpression"] = translation.filter(options["partialFilterExpression"])
         for name in ("weights", "wildcardProjection"):
             if isinstance(options.get(name), Mapping):
                 options[name] = translation.order(options[name])
         key = translation.order(index.keys)
-        if options.get("unique") and not self._mapping.as_stored and (len(key) == 1 or options.get("sparse")):
+        if options.get("unique") and not mapping.as_stored and (len(key) == 1 or options.get("sparse")):
             paths = [translation.path(path)[0] for path in sort_fields(index.keys) if _is_optional(translation, path)]
             _leave_out_none(options, [path for path in paths if path != "_id" and key[path] in (1, -1)])
         return decode(encode(index_spec(key, options)))

@@ -1,7 +1,8 @@
 """The methods of a typed collection, as generators that both clients run. They convert for `CollectionMethods`."""
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from copy import copy
+from functools import lru_cache, partial
 from typing import Any, Final, Generic, TypeVar
 
 from bson.binary import STANDARD
@@ -46,6 +47,7 @@ from zkv.errors import InvalidRequest
 A = TypeVar("A", bound=Callable[..., Any])  # the `ask` of a client
 M = TypeVar("M")
 T = TypeVar("T")
+TENANTS_KEPT: Final = 2_048  # for so many, a handle remembers what it has checked in their collections
 # The store gets the arguments as if a driver had sent them.
 _AS_SENT: Final = PythonTypes(CodecOptions(datetime_conversion=DatetimeConversion.DATETIME_AUTO))
 
@@ -60,9 +62,18 @@ class Declaration(Generic[M]):
     form: ModelForm[M]
     seen_form: ModelForm[M] | None
     duplicates: TextDuplicates
+    in_database: "Callable[[str], Declaration[M]]"  # returns it for the collection of a tenant's database
 
     def __init__(
-        self, scope: Scope[Any], namespace: Namespace, model: type[M], indexes: Indexes, times: Times, as_stored: bool
+        self,
+        scope: Scope[Any],
+        namespace: Namespace,
+        model: type[M],
+        indexes: Indexes,
+        times: Times,
+        as_stored: bool,
+        *,
+        per_tenant: bool = False,
     ) -> None:
         if scope.types.has_options:
             what = "a typed collection takes no codec_options, because its model decides the types"
@@ -74,7 +85,7 @@ class Declaration(Generic[M]):
         self._use(ModelMapping(model, times, str(namespace), as_stored=as_stored))
         self.indexes = DeclaredIndexes(self.mapping, indexes)
         self.raw_types = PythonTypes(CodecOptions(uuid_representation=STANDARD, tz_aware=times != "naive"))
-        self._models = CollectionModels() if scope.models is None else scope.models.of(namespace)
+        self._models = CollectionModels() if scope.models is None else scope.models.of(namespace, per_tenant=per_tenant)
         self.declare_beside(self)
         if scope.buffer is not None and not as_stored:
             scope.client_store().take_postponed(namespace, self.form)
@@ -95,6 +106,14 @@ class Declaration(Generic[M]):
         form = ModelForm(mapping, partial(_other_forms, mapping, self._others))
         self.mapping, self.form, self.duplicates = mapping, form, TextDuplicates(form)
         self.seen_form = None if mapping.as_stored else form
+        self.in_database = lru_cache(TENANTS_KEPT)(self._copy_for)
+
+    def _copy_for(self, database: str) -> "Declaration[M]":
+        own = copy(self)
+        own.namespace, own.indexes = Namespace(database, self.namespace.collection), self.indexes.for_tenant()
+        own.form = own.form.for_tenant()
+        own.seen_form, own.duplicates = own.seen_form and own.form, TextDuplicates(own.form)
+        return own
 
 
 def _other_forms(own: ModelMapping[Any], declared: Sequence[DeclaredModel]) -> list[ModelForm[Any]]:
@@ -142,7 +161,7 @@ class TypedAttributes(TakesMigrations[A], Generic[A, M]):
         return (
             None
             if stored is None
-            else self._scope.client_store().id_read(self._declared.namespace, stored, self._declared.seen_form)
+            else self._scope.outer_store().id_read(self._declared.namespace, stored, self._declared.seen_form)
         )
 
     def _found(self, content: bytes) -> M:
@@ -330,7 +349,7 @@ class ModelMethods(Generic[M]):
 
     def _write(self, write: Callable[[CollectionMethods], Steps[T]], *, inserted: int = 0) -> Steps[T]:
         """Run a write of documents. `inserted` is the number of those of an insert, which are valid models."""
-        store, without_text = self._scope.client_store(), frozenset[str]()
+        store, without_text = self._scope.outer_store(), frozenset[str]()
         cached = store.cached(self._namespace) if self._form else None
         if cached is not None and not cached.is_in_one_shard and inserted < BULK_DOCUMENTS:
             search = self._duplicates.paths_without_text(store, cached)
@@ -356,7 +375,7 @@ class ModelMethods(Generic[M]):
 
     def _after_postponed(self, form: ModelForm[M], steps: Steps[T]) -> Steps[T]:
         """Build the postponed guard indexes, unless that would make the caller's transaction fail. Run the steps."""
-        buffer, store = self._scope.buffer, self._scope.client_store()
+        buffer, store = self._scope.buffer, self._scope.outer_store()
         if buffer is None:
             yield from store.build_postponed(self._namespace, form)
         elif not any(join(buffer, store).depends_on(id) for id, _ in list(form.postponed)):

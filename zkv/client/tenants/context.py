@@ -1,12 +1,22 @@
-"""The tenant of the running code. Each part that is `per_tenant` gets it from `current_tenant`."""
+"""The tenant of the running code. Each part that is `per_tenant` gets it from `current_tenant`.
+
+A context variable has the open blocks, so a task keeps those in which it was created, and a new thread has none.
+
+A generator shares that variable with its consumer. So a block in a generator counts only while the generator's frame is
+on the stack, whichever thread or task resumes it. A task that was created while such a block was open may belong to the
+generator or to its consumer, and gets an error.
+"""
 
 import sys
-from collections.abc import Mapping
-from contextvars import ContextVar, Token
+from collections.abc import Sequence
+from contextvars import ContextVar
+from types import FrameType
 from typing import TYPE_CHECKING, Final, TypeAlias
 from uuid import UUID
 
 from zkv import limits
+from zkv.client import guards
+from zkv.client.tenants.frames import frames_of_task, owning_generator
 from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.formats import tenants
 from zkv.errors import InvalidRequest
@@ -15,8 +25,10 @@ if TYPE_CHECKING:  # bson is loaded at the first use
     from bson import ObjectId
 
 TenantName: TypeAlias = "str | int | UUID | ObjectId"
-_NONE: Final[Mapping[str, Tenant]] = {}
-_current: Final = ContextVar("zkv.tenants", default=_NONE)  # by the name of the app
+ENTRIES: Final = ContextVar[tuple["_Entry", ...]]("zkv.tenants", default=())  # the innermost is the last
+_probe: Final = ContextVar[None]("zkv.tenants.probe")
+_of_generators: Final[dict[FrameType, tuple["_Entry", ...]]] = {}  # their open blocks
+_NEW_BLOCK: Final = "use it inside `with app.tenant(name):`"
 
 
 def name_text(name: TenantName) -> str:
@@ -38,38 +50,156 @@ def name_text(name: TenantName) -> str:
 
 
 def current_tenant(app: str, part: str) -> Tenant:
-    """Return the tenant of the running code. Raises InvalidRequest, which names the `part`, if none is set."""
-    tenant = _current.get().get(app)
-    if tenant is None:
-        what = f"{part} of app {app} is per_tenant, but no tenant is set"
-        raise InvalidRequest(what, advice="use it inside `with app.tenant(name):`")
-    return tenant
+    """Return the tenant of the running code. Raises InvalidRequest, which names the `part`, if it has none."""
+    found = _resolve(app)
+    if isinstance(found, Tenant):
+        return found
+    raise InvalidRequest(f"{part} of app {app} is per_tenant, but no tenant is set{found}", advice=_NEW_BLOCK)
 
 
 def tenant_if_set(app: str) -> Tenant | None:
     """Return the tenant of the running code, if it has one."""
-    return _current.get().get(app)
+    found = _resolve(app)
+    return found if isinstance(found, Tenant) else None
+
+
+def has_blocks() -> bool:
+    """Whether the running code can have a tenant of any app."""
+    return bool(ENTRIES.get() or _of_generators)
+
+
+class _Entry:
+    """One run of a block. `generator` is the frame whose yields suspend it. `inside` is the `_running` at its start."""
+
+    __slots__ = ("_token", "app", "generator", "has_ended", "inside", "is_stranded", "process", "tenant")
+
+    def __init__(self, app: str, tenant: Tenant | None, generator: FrameType | None) -> None:
+        self.app = app
+        self.tenant = tenant
+        self.generator = generator
+        self.inside = _running(app)
+        self.process = guards.current_process()
+        self.has_ended = False
+        self.is_stranded = False  # it has ended in another context, which could not take it out of its own
+        self._token = _probe.set(None)
+
+    def began_here(self) -> bool:
+        """Whether it began in the running context, and not in one of which this is a copy. Only a token can tell."""
+        try:
+            _probe.reset(self._token)
+        except (ValueError, RuntimeError):
+            return False
+        self._token = _probe.set(None)
+        return True
+
+
+def _running(app: str) -> _Entry | None:
+    """Return the innermost block of the generators on the stack."""
+    if _of_generators:
+        for frame in frames_of_task():
+            for entry in reversed(_of_generators.get(frame, ())):
+                if entry.app == app:
+                    return entry
+    return None
+
+
+def _resolve(app: str) -> Tenant | str:
+    """Return the tenant, or else what an error adds about the reason."""
+    running, passed = _running(app), list[_Entry]()
+    for entry in reversed(ENTRIES.get()):
+        if entry.app != app:
+            continue
+        if entry.generator is not None:
+            passed.append(entry)
+        elif running is None or entry.inside is running:
+            return _tenant_of(entry, passed if running is None else ())
+        else:
+            break
+    return _tenant_of(running, passed if running is None else ())
+
+
+def _tenant_of(entry: _Entry | None, suspended: Sequence[_Entry]) -> Tenant | str:
+    tenant = None if entry is None else entry.tenant
+    for other in suspended:
+        if tenant is None or (_name(other) != tenant.name and not other.began_here()):
+            return ": a block in a generator covers neither its consumer, nor a task or thread that begins meanwhile"
+    if entry is None or tenant is None:
+        return ""
+    if entry.process.is_forked_child:
+        return ": a forked process does not inherit it"
+    if entry.is_stranded:
+        return ": its block has ended in another thread or task"
+    return tenant
+
+
+def _name(entry: _Entry) -> str | None:
+    return None if entry.tenant is None else entry.tenant.name
+
+
+def tenants_in(entries: Sequence[_Entry]) -> object:
+    """Return what a value of ENTRIES means for the code that runs with it. Equal blocks of two callers agree in it."""
+    return [(one.app, _name(one), one.generator) for one in entries]
 
 
 class Using:
-    """A block whose code runs in this tenant of the app, or with None in no tenant."""
+    """A block whose code runs in this tenant of the app, or with None in no tenant.
+
+    Threads and tasks can be inside one block at once, and blocks can end in any order.
+    """
 
     def __init__(self, app: str, tenant: Tenant | None) -> None:
         self._app = app
         self._tenant = tenant
-        self._token: Token[Mapping[str, Tenant]] | None = None
+        self._open: dict[_Entry, None] = {}
+
+    def _tenant_for_entry(self) -> Tenant | None:
+        return self._tenant
 
     def __enter__(self) -> None:
-        others = {app: tenant for app, tenant in _current.get().items() if app != self._app}
-        self._token = _current.set(others if self._tenant is None else {**others, self._app: self._tenant})
+        entry = _Entry(self._app, self._tenant_for_entry(), owning_generator(sys._getframe(1)))
+        self._open[entry] = None
+        if entry.generator is not None:
+            _of_generators[entry.generator] = (*_of_generators.get(entry.generator, ()), entry)
+        ENTRIES.set((*_remaining(), entry))
 
-    def __exit__(self, *_: object) -> None:
-        assert self._token is not None
-        _current.reset(self._token)
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        generator = owning_generator(sys._getframe(1)) if _of_generators else None
+        own = [one for one in _of_generators.get(generator, ()) if one in self._open] if generator else []
+        own = own or [one for one in ENTRIES.get() if one in self._open and one.began_here()]
+        if own:
+            self._end(own[-1])
+            ENTRIES.set(_remaining())
+            return
+        stranded = list(self._open)  # which of them was meant is unknown
+        for entry in stranded:
+            entry.is_stranded = True
+            self._end(entry)
+        if stranded and kind is None:
+            what = "`with app.tenant(...)` has ended in another thread or task than the one in which it began"
+            raise InvalidRequest(
+                what, advice="with FastAPI, set the tenant in a middleware or an `async def` dependency"
+            )
+
+    def _end(self, entry: _Entry) -> None:
+        entry.has_ended = True
+        self._open.pop(entry, None)
+        if entry.generator is not None:
+            others = tuple(one for one in _of_generators.pop(entry.generator, ()) if one is not entry)
+            if others:
+                _of_generators[entry.generator] = others
+
+
+def _remaining() -> tuple[_Entry, ...]:
+    """Return the entries without the ended ones of this context. A task keeps those that it has inherited."""
+    return tuple([one for one in ENTRIES.get() if not (one.has_ended and one.began_here())])
 
 
 class TenantBlock(Using):
-    """The block of `App.tenant`."""
+    """A block whose code runs in one tenant. `App.tenant` returns it. It can be used any number of times."""
 
     def __init__(self, app: str, name: TenantName) -> None:
-        super().__init__(app, Tenant(app, name_text(name)))
+        super().__init__(app, None)
+        self._name = name_text(name)
+
+    def _tenant_for_entry(self) -> Tenant:
+        return Tenant(self._app, self._name)

@@ -1,0 +1,60 @@
+"""The methods of a tenant's collection of dicts that declares indexes."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, TypeVar
+
+from zkv.client.documents import Scope
+from zkv.client.models.index_upkeep import IndexUpkeep
+from zkv.client.models.indexes import DeclaredIndexes
+from zkv.core.client.steps import Steps
+from zkv.documents.methods import CollectionMethods
+from zkv.documents.store.catalogue.forms import TextSearch
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Collection, Namespace
+
+T = TypeVar("T")
+
+
+def _write(method: Callable[..., Steps[T]]) -> Callable[..., Steps[T]]:
+    def write(self: "IndexedMethods", /, *args: Any, **options: Any) -> Steps[T]:
+        checking = CollectionMethods(self._store.checking(self._check), self._namespace, self._types)
+        return self._upkeep.write(partial(method, checking, *args, **options))
+
+    return write
+
+
+def _read(method: Callable[..., Steps[T]]) -> Callable[..., Steps[T]]:
+    def read(self: "IndexedMethods", /, *args: Any, **options: Any) -> Steps[T]:
+        yield from self._upkeep.before_read(options.get("hint") is not None)
+        return (yield from method(self, *args, **options))
+
+    return read
+
+
+class IndexedMethods(CollectionMethods):
+    """Keeps the declared indexes as a typed collection does. The other reads and writes call one of these methods."""
+
+    def __init__(self, scope: Scope[Any], namespace: Namespace, indexes: DeclaredIndexes) -> None:
+        super().__init__(scope.store(), namespace, scope.types)
+        self._upkeep = IndexUpkeep(scope, self._store, namespace, indexes, None)
+
+    update = _write(CollectionMethods.update)
+    replace_one = _write(CollectionMethods.replace_one)
+    find_one_and_update = _write(CollectionMethods.find_one_and_update)
+    find_one_and_delete = _read(CollectionMethods.find_one_and_delete)
+    delete = _read(CollectionMethods.delete)
+    find = _read(CollectionMethods.find)
+    page = _read(CollectionMethods.page)
+    count_documents = _read(CollectionMethods.count_documents)
+    distinct = _read(CollectionMethods.distinct)
+    aggregate = _read(CollectionMethods.aggregate)
+    _insert_many = _write(CollectionMethods.insert_many)
+
+    def insert_many(self, documents: Any, *, ordered: bool = True) -> Steps[Any]:
+        """Insert the documents. The write can run twice, so this takes them out of an iterator first."""
+        return self._insert_many(list(documents), ordered=ordered)
+
+    def _check(self, collection: Collection, before: Document | None, after: Document) -> list[TextSearch]:
+        self._upkeep.check(collection, before, after)
+        return []

@@ -79,6 +79,8 @@ if TYPE_CHECKING:
     from zkv.client.tasks.running_job import RunningJob, current_job
     from zkv.client.tasks.selection import AsyncJobSelection, JobSelection
     from zkv.client.tasks.task import AsyncTask, Task
+    from zkv.client.tenants.context import TenantBlock
+    from zkv.client.tenants.directory import AsyncTenants, Tenants
     from zkv.client.transaction import Transaction
     from zkv.core.access.rules import AccessRules
     from zkv.core.client import operations as requests
@@ -135,6 +137,7 @@ __all__ = [
     "AsyncTableTransaction",
     "AsyncTableWatch",
     "AsyncTask",
+    "AsyncTenants",
     "AsyncTransaction",
     "AsyncTypedCollection",
     "AsyncValueReader",
@@ -213,6 +216,8 @@ __all__ = [
     "TableTransaction",
     "TableWatch",
     "Task",
+    "TenantBlock",
+    "Tenants",
     "Timeout",
     "TooLarge",
     "Transaction",

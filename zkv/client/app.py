@@ -214,7 +214,7 @@ class App:
         - `codec_options`, without a model: see `Client.documents`.
         """
         database = self.client.documents(self._name, codec_options=codec_options)
-        database._scope = database._scope._replace(ask=self._connection.ask)
+        database._scope = database._scope._replace(ask=self._connection.ask, per_tenant=self._declared.per_tenant)
         self._declared.require_placement(name, per_tenant)
         collection: Collection | TypedCollection[T]
         if per_tenant:

@@ -166,7 +166,7 @@ class AsyncApp:
         codec_options: "CodecOptions[Any] | None" = None,
     ) -> "AsyncCollection | AsyncTypedCollection[T]":
         database = self.client.documents(self._name, codec_options=codec_options)
-        database._scope = database._scope._replace(ask=self._connection.ask)
+        database._scope = database._scope._replace(ask=self._connection.ask, per_tenant=self._declared.per_tenant)
         self._declared.require_placement(name, per_tenant)
         collection: AsyncCollection | AsyncTypedCollection[T]
         if per_tenant:

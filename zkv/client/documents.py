@@ -19,6 +19,7 @@ from zkv.client.runners import Ask
 from zkv.client.shared_methods import defined_by
 from zkv.client.slow_query_log import log_slow_query
 from zkv.client.tenants.context import ENTRIES, tenants_in
+from zkv.client.tenants.joins import Joins
 from zkv.client.transaction import Transaction, require_no_generator, transact
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps, mark_awaited
@@ -81,8 +82,8 @@ class Scope(NamedTuple, Generic[A]):
     """The context in which document operations run: a client, or one attempt of a transaction.
 
     `ask` submits requests, and `client_store` returns the client's document store. In a transaction, `buffer` is that
-    of the attempt, and `run_joined` runs an operation in it. Only the collections of apps have `add_migration`.
-    A handle that is bound to a `tenant` has a namespace in its database.
+    of the attempt, and `run_joined` runs an operation in it. Only the collections of apps have `add_migration`,
+    and `per_tenant`, which is `Declarations.per_tenant`. The operations keep to `tenant`. Only a pipeline has `joins`.
     """
 
     ask: A
@@ -93,11 +94,22 @@ class Scope(NamedTuple, Generic[A]):
     add_migration: Callable[[Spec, Callable[..., Any]], None] | None = None
     models: DeclaredModels | None = None
     tenant: Tenant | None = None
+    per_tenant: Mapping[str, bool] | None = None
+    joins: Joins | None = None
 
     def store(self) -> DocumentStore:
         """Return the store for an operation that begins now. Raises InvalidRequest if the transaction has ended."""
         store = self.client_store() if self.buffer is None else join(self.buffer, self.client_store()).store
+        if self.joins is not None:
+            store = store.joining(self.joins.database_of)
         return store if self.tenant is None else store.in_tenant(self.tenant)
+
+    def for_pipeline(self, database: str) -> "Scope[A]":
+        """Return the scope of a pipeline that begins now, which can read both shared collections and a tenant's."""
+        if self.per_tenant is None or not any(list(self.per_tenant.values())):
+            return self
+        joins = Joins(self.per_tenant, database, self.tenant)
+        return self._replace(tenant=joins.tenant, joins=joins)
 
     def outer_store(self) -> DocumentStore:
         """Return the store for an operation that is no part of the transaction, if there is one."""
@@ -116,7 +128,17 @@ class Scope(NamedTuple, Generic[A]):
         def run_joined(steps: "Steps[Any]") -> Any:  # without quotes, each call would build the type
             return txn._run(ask, joined.within(txn._buffer, steps), txn._timeout_s)
 
-        return Scope(self.ask, self.client_store, self.types, txn._buffer, run_joined, None, self.models, self.tenant)
+        return Scope(
+            self.ask,
+            self.client_store,
+            self.types,
+            txn._buffer,
+            run_joined,
+            None,
+            self.models,
+            self.tenant,
+            self.per_tenant,
+        )
 
     def id_read(self, namespace: Namespace, filter: object) -> IdRead | None:
         """The one read that usually answers `find_one(filter)`, without a cursor or a meter, or None."""
@@ -246,8 +268,12 @@ class CollectionAttributes(TakesMigrations[A]):
         return self._scope.id_read(self._namespace, filter)
 
     def _pipeline_reader(self, pipeline: Sequence[Spec], collation: CollationSpec) -> CursorReader:
+        joining = CollectionAttributes(
+            self._scope.for_pipeline(self._namespace.database), self._namespace, self._methods_in
+        )
+
         def begin(**options: Any) -> Steps[Any]:
-            return self._methods.aggregate(pipeline, collation=collation, **options)
+            return joining._methods.aggregate(pipeline, collation=collation, **options)
 
         return CursorReader(begin, self._scope.types)
 

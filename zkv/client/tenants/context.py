@@ -28,7 +28,6 @@ TenantName: TypeAlias = "str | int | UUID | ObjectId"
 ENTRIES: Final = ContextVar[tuple["_Entry", ...]]("zkv.tenants", default=())  # the innermost is the last
 _probe: Final = ContextVar[None]("zkv.tenants.probe")
 _of_generators: Final[dict[FrameType, tuple["_Entry", ...]]] = {}  # their open blocks
-_NEW_BLOCK: Final = "use it inside `with app.tenant(name):`"
 
 
 def name_text(name: TenantName) -> str:
@@ -54,7 +53,13 @@ def current_tenant(app: str, part: str) -> Tenant:
     found = _resolve(app)
     if isinstance(found, Tenant):
         return found
-    raise InvalidRequest(f"{part} of app {app} is per_tenant, but no tenant is set{found}", advice=_NEW_BLOCK)
+    raise no_tenant(app, part, found)
+
+
+def no_tenant(app: str, part: str, reason: str = "") -> InvalidRequest:
+    """The error for the use of a `part` without a tenant."""
+    what = f"{part} of app {app} is per_tenant, but no tenant is set{reason}"
+    return InvalidRequest(what, advice="use it inside `with app.tenant(name):`, in the same thread or task")
 
 
 def tenant_if_set(app: str) -> Tenant | None:
@@ -95,11 +100,10 @@ class _Entry:
 
 def _running(app: str) -> _Entry | None:
     """Return the innermost block of the generators on the stack."""
-    if _of_generators:
-        for frame in frames_of_task():
-            for entry in reversed(_of_generators.get(frame, ())):
-                if entry.app == app:
-                    return entry
+    for frame in frames_of_task() if _of_generators else ():
+        for entry in reversed(_of_generators.get(frame, ())):
+            if entry.app == app:
+                return entry
     return None
 
 

@@ -272,6 +272,8 @@ _NAMES: Final = {
     "zkv.client.tasks.running_job": ("RunningJob", "current_job"),
     "zkv.client.tasks.selection": ("AsyncJobSelection", "JobSelection"),
     "zkv.client.tasks.task": ("AsyncTask", "Task"),
+    "zkv.client.tenants.context": ("TenantBlock",),
+    "zkv.client.tenants.directory": ("AsyncTenants", "Tenants"),
     "zkv.client.transaction": ("Transaction",),
     "zkv.core.access.rules": ("AccessRules",),
     "zkv.core.client.cache.read_cache": ("CacheStatistics",),

@@ -213,14 +213,14 @@ def test_joins_read_shared_collections_and_those_of_the_tenant(app):
 
 
 @cluster
-def test_the_renames_of_one_tenant_stay_in_it(app):
+def test_the_renames_of_one_tenant_stay_in_it(app, zkv_client):
     class Old(BaseModel):
         note: str
 
     class New(BaseModel):
         remark: str = Field(validation_alias=AliasChoices("remark", "note"))
 
-    old, new = app.collection("notes", Old, per_tenant=True), app.client.app("billing")
+    old, new = app.collection("notes", Old, per_tenant=True), zkv_client.app("billing")
     with app.tenant("a"):
         new.collection("notes", New, per_tenant=True).replace_one({}, New(remark="first"), upsert=True)
         old.replace_one({"note": "second"}, Old(note="second"), upsert=True)

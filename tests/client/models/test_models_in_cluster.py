@@ -161,8 +161,8 @@ def test_concurrent_tasks_of_two_releases_lose_nothing(app: zkv.App) -> None:
 
 def test_transactions_get_a_guard_index_without_a_conflict(app: zkv.App) -> None:
     users = app.collection("guarded", User, indexes=[zkv.Index("credit", sparse=True)])
-    users.ensure_indexes()
     users.raw.insert_many([{"_id": 1, "email": "a", "credit": 99}, {"_id": 2, "email": "b"}])
+    users.ensure_indexes()
     filter, indexes = {"credit": User(2, "b").credit}, []
 
     def rename(txn: zkv.Transaction) -> None:

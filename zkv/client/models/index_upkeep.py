@@ -1,7 +1,8 @@
 """Creates the declared indexes of a typed collection when its methods need them, and guards writes without them."""
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import cached_property
 from typing import Any, Final, TypeVar
 
@@ -9,13 +10,16 @@ from zkv.client.documents import Scope
 from zkv.client.models.index_repairs import Repair
 from zkv.client.models.indexes import DeclaredIndexes
 from zkv.core.client.steps import Steps
+from zkv.core.formats import tenants
 from zkv.documents.errors import Code, DocumentError, WriteConflict
 from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.known_declarations import Declared, Status
 from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.first_writes import DOCUMENTS_MAX, FirstWrite
 from zkv.documents.store.index_builds.declarations import Declarations
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.reading.unchecked_requests import outside_transaction
 from zkv.errors import AccessDeniedError, CodecError, OutOfDiskSpace, QuotaExceeded, ZkvError
 
@@ -23,6 +27,14 @@ T = TypeVar("T")
 log = logging.getLogger("zkv.models")
 _LACKS_INDEX: Final = "a declared index was dropped during the write"
 _CANNOT_BUILD: Final = (AccessDeniedError, CodecError, DocumentError, OutOfDiskSpace, QuotaExceeded)
+
+
+@contextmanager
+def _before_write() -> Iterator[None]:
+    try:
+        yield
+    except ZkvError as error:
+        raise error.with_effect("none") from error.__cause__
 
 
 class IndexUpkeep:
@@ -39,7 +51,7 @@ class IndexUpkeep:
     ) -> None:
         self._form = form
         self._store, self._client_store = store, scope.outer_store()
-        self._is_in_transaction = scope.buffer is not None
+        self._buffer, self._is_in_transaction = scope.buffer, scope.buffer is not None
         self._namespace, self._indexes = namespace, indexes
 
     def ensure(self) -> Steps[None]:
@@ -74,24 +86,68 @@ class IndexUpkeep:
         else:
             raise DocumentError(_LACKS_INDEX, Code.IndexNotFound)
 
-    def write(self, write: Callable[[], Steps[T]]) -> Steps[T]:
-        """Run a write that calls `check` for each document."""
-        is_prepared = self._indexes.is_empty or self._client_store.cached(self._namespace) is self._indexes.prepared
+    def write(self, write: Callable[[DocumentStore], Steps[T]], inserted: int = 0) -> Steps[T]:
+        """Run a write that calls `check` for each document. `inserted` is the number of documents of an insert."""
+        cached = self._client_store.cached(self._namespace)
+        is_prepared = cached is self._indexes.prepared or (self._indexes.is_empty and (cached or not inserted))
         try:
-            return (yield from write() if is_prepared else self._prepare_and_write(write))
+            if self._is_in_transaction and (not is_prepared or self._creates_tenant()):
+                with _before_write():
+                    is_prepared = (yield from self._prepare_inside(creates=True)) or self._indexes.is_empty
+            return (yield from write(self._store) if is_prepared else self._prepare_and_write(write, inserted))
         except DocumentError as error:
             if _LACKS_INDEX not in error.what or error.effect != "none":
                 raise
         self._client_store.forget(self._namespace)
         if self._is_in_transaction:
             raise WriteConflict(f"WriteConflict: {_LACKS_INDEX}")
-        return (yield from self._prepare_and_write(write))
+        return (yield from self._prepare_and_write(write, inserted))
+
+    @cached_property
+    def _first_write(self) -> FirstWrite:
+        return FirstWrite(self._client_store, self._namespace, self._indexes.specs, self._form)
 
     @cached_property
     def _declarations(self) -> Declarations:
-        return self._client_store.declared_indexes(
-            self._namespace, self._indexes.specs, self._form, is_strict=self._form is None
+        return self._declarations_of(self._client_store)
+
+    def _declarations_of(self, store: DocumentStore) -> Declarations:
+        return store.declared_indexes(self._namespace, self._indexes.specs, self._form, is_strict=self._form is None)
+
+    def _creates_tenant(self) -> bool:
+        named = tenants.tenant_of(self._namespace.database)
+        return (
+            named is not None and self._buffer is not None and self._buffer.has_written(TABLE, tenants.row_key(*named))
         )
+
+    def _prepare_inside(self, *, creates: bool) -> Steps[bool]:
+        """Return whether the collection is left to the caller's transaction, which then `creates` it if it is absent.
+
+        That holds for a new tenant, which nobody else sees. For another tenant it holds if a conflict with a concurrent
+        creation would repeat the attempt. A shared collection is created before the transaction, and outlasts an abort.
+        """
+        assert self._buffer is not None
+        if tenants.tenant_of(self._namespace.database) is None:
+            return False
+        is_created = self._store._state.has_named(self._namespace)
+        if not is_created and not self._creates_tenant():
+            if not self._buffer.may_assume or self._client_store.cached(self._namespace) is not None:
+                return False
+            if (yield from outside_transaction(self._first_write.find())) is not None:
+                return False
+        if creates and (is_created or not (yield from self._first_write.create_in(self._store))):
+            yield from self._build_inside()
+        return True
+
+    def _build_inside(self) -> Steps[None]:
+        """Add the indexes to a collection that the transaction has created, perhaps through another handle."""
+        declarations = self._declarations_of(self._store)
+        collection = yield from declarations.find()
+        if collection is None or any(one.blocks for one in declarations.compare(collection)):
+            collection = yield from declarations.build()
+        for one in declarations.compare(collection):
+            if one.blocks:
+                raise DocumentError(self._refusal(collection, one), Code.CannotCreateIndex)
 
     def _prepare_read(self, *, with_ttl: bool) -> Steps[None]:
         """Try each new index once for a client, so that a build that fails does not slow down all reads.
@@ -103,6 +159,8 @@ class IndexUpkeep:
         """
         declarations = self._declarations
         if not self._indexes.are_built_by_reads and not self._is_in_transaction:
+            return
+        if self._is_in_transaction and (yield from self._prepare_inside(creates=self._indexes.has_search)):
             return
         creates = self._is_in_transaction or self._indexes.has_search
         if not creates and self._indexes.was_absent and self._client_store.cached(self._namespace) is None:
@@ -127,28 +185,44 @@ class IndexUpkeep:
             yield from self._warn(collection, with_ttl=with_ttl)
             self._indexes.readable = collection
 
-    def _prepare_and_write(self, write: Callable[[], Steps[T]]) -> Steps[T]:
+    def _prepare_and_write(self, write: Callable[[DocumentStore], Steps[T]], inserted: int) -> Steps[T]:
         collection = self._client_store.cached(self._namespace)
-        try:
-            if collection is None or self._has_work(collection):
-                collection = yield from self._build()
-            else:
+        with _before_write():
+            is_known = collection is not None and not self._has_work(collection)
+            if not is_known:
+                collection = yield from self._outside(self._first_write.find())
+        is_first = collection is None and not self._is_in_transaction and inserted <= DOCUMENTS_MAX
+        if is_first and (done := (yield from self._first_write.commit_with(write))) is not None:
+            return done[0]
+        with _before_write():
+            if collection is not None and is_known:
                 yield from self._warn(collection)
-        except ZkvError as error:
-            raise error.with_effect("none") from error.__cause__  # the write has not begun
+            else:
+                collection = yield from self._build_from(collection)
         blocking = [one for one in self._declarations.compare(collection) if one.blocks]
         if blocking:
             self._repair = Repair(self._store, self._namespace, self._refusal(collection, blocking[0]))
-            return (yield from self._repair.run(write))
+            return (yield from self._repair.run(lambda: write(self._store)))
         self._indexes.prepared = self._indexes.writable = collection
-        return (yield from write())
+        return (yield from write(self._store))
 
     def _has_work(self, collection: Collection) -> bool:
         return any(one.blocks or one.status is Status.UNRECORDED for one in self._declarations.compare(collection))
 
     def _build(self, *, is_explicit: bool = False, with_ttl: bool = True) -> Steps[Collection]:
+        current = yield from self._outside(self._first_write.find())
+        return (yield from self._build_from(current, is_explicit=is_explicit, with_ttl=with_ttl))
+
+    def _build_from(
+        self, current: Collection | None, *, is_explicit: bool = False, with_ttl: bool = True
+    ) -> Steps[Collection]:
         try:
-            collection = yield from self._outside(self._declarations.build(is_explicit=is_explicit, with_ttl=with_ttl))
+            collection = (
+                None if current else (yield from self._outside(self._first_write.commit_alone(with_ttl=with_ttl)))
+            )
+            if collection is None:
+                build = self._declarations.build(current, is_explicit=is_explicit, with_ttl=with_ttl)
+                collection = yield from self._outside(build)
         finally:
             if self._is_in_transaction:
                 self._store.forget(self._namespace)

@@ -1,7 +1,6 @@
 """The methods of a tenant's collection of dicts that declares indexes."""
 
 from collections.abc import Callable
-from functools import partial
 from typing import Any, TypeVar
 
 from zkv.client.documents import Scope
@@ -10,6 +9,7 @@ from zkv.client.models.indexes import DeclaredIndexes
 from zkv.core.client.steps import Steps
 from zkv.documents.methods import CollectionMethods
 from zkv.documents.store.catalogue.forms import TextSearch
+from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 
@@ -18,8 +18,12 @@ T = TypeVar("T")
 
 def _write(method: Callable[..., Steps[T]]) -> Callable[..., Steps[T]]:
     def write(self: "IndexedMethods", /, *args: Any, **options: Any) -> Steps[T]:
-        checking = CollectionMethods(self._store.checking(self._check), self._namespace, self._types)
-        return self._upkeep.write(partial(method, checking, *args, **options))
+        def write_to(store: DocumentStore) -> "Steps[T]":
+            return method(
+                CollectionMethods(store.checking(self._check), self._namespace, self._types), *args, **options
+            )
+
+        return self._upkeep.write(write_to, len(args[0]) if method is CollectionMethods.insert_many else 0)
 
     return write
 

@@ -34,6 +34,7 @@ from zkv.documents.methods import (
 )
 from zkv.documents.python_types import PythonTypes
 from zkv.documents.store.catalogue.forms import TextSearch
+from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.guard_builds import postpone_usual
 from zkv.documents.store.joined_documents import join
 from zkv.documents.store.layout.bson_codec import Document, decode
@@ -361,8 +362,11 @@ class ModelMethods(Generic[M]):
                 self._mapping.check_update(before, after)
             return self._duplicates.searches(collection, before, after, without_text) if self._form else []
 
-        plain = CollectionMethods(self._store.checking(check, self._form), self._namespace, _AS_SENT)
-        return (yield from self._upkeep.write(lambda: self._after_guard_indexes(write(plain))))
+        def write_to(target: DocumentStore) -> "Steps[T]":
+            steps = write(CollectionMethods(target.checking(check, self._form), self._namespace, _AS_SENT))
+            return self._after_guard_indexes(steps) if target is self._store else steps  # else it creates them
+
+        return (yield from self._upkeep.write(write_to, inserted))
 
     def _after_guard_indexes(self, steps: Steps[T]) -> Steps[T]:
         if (form := self._form) is None:

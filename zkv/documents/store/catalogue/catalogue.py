@@ -164,9 +164,8 @@ class Catalogue:
         if namespace in self._requirements:
             self._requirements[namespace](found)
         if found is not None:
-            self._collections[namespace], self.last_read[:] = found, [found]
-            if isinstance(self._collections, dict):
-                trim(self._collections, _CACHED_MAX)
+            self.remember(found)
+            self.last_read[:] = [found]
         return found
 
     def site_of(self, database: str) -> Steps[Site]:
@@ -207,6 +206,12 @@ class Catalogue:
     def stamp(self) -> int:
         """Take a new stamp from the clock, later than all its earlier ones, for a note that is written now."""
         return self.clock.stamp(self._environment().now_ms)
+
+    def remember(self, collection: Collection) -> None:
+        """Cache a collection that this client has just read or committed."""
+        self._collections[collection.namespace] = collection
+        if isinstance(self._collections, dict):
+            trim(self._collections, _CACHED_MAX)
 
     def forget(self, namespace: Namespace) -> None:
         """Remove the collection from the cache, so that its next use reads it again."""

@@ -22,6 +22,7 @@ from zkv.documents.store.catalogue.validators import WriteCheck
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
+from zkv.documents.store.layout.keys import name_key
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Sessions
@@ -88,6 +89,11 @@ class StoreState(NamedTuple):
                 self.declarations.clear()
             known = self.declarations[collection.namespace] = KnownDeclarations(collection)
         return known
+
+    def has_named(self, namespace: Namespace) -> bool:
+        """Whether this is a transaction that has written the row of this name, as the creation of a collection does."""
+        key = name_key(*namespace)
+        return self.has_written_in is not None and self.has_written_in(CheckRange(key, key + b"\0", 0, 0))
 
     @property
     def is_at_one_moment(self) -> bool:

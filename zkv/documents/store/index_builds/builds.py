@@ -31,7 +31,7 @@ from zkv.documents.store.index_builds.backfill import Backfill, CannotBuild, pro
 from zkv.documents.store.index_builds.build_leases import BuildLease, OtherBuilder
 from zkv.documents.store.indexes.companions import unneeded_companions, with_companions
 from zkv.documents.store.indexes.declared import can_become, fingerprint, record_key
-from zkv.documents.store.indexes.specs import is_related, new_indexes
+from zkv.documents.store.indexes.specs import is_related, new_indexes, numbered
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, Namespace
@@ -110,6 +110,15 @@ def begin_build(state: StoreState, collection: Collection, added: Sequence[Index
     build = _Build(state, collection._replace(indexes=indexes), added[0].build)
     yield from unfinished(build.complete(), "a gateway finishes the build; repeat the command to wait for it")
     return True
+
+
+def add_to_empty(state: StoreState, collection: Collection, added: Sequence[Index]) -> Steps[None]:
+    """Add ready indexes to a collection that this transaction has just created. Raises DocumentError."""
+    indexes, number = list(collection.indexes), collection.next_index
+    for place, index in enumerate(added, number):
+        new = numbered(collection._replace(next_index=place), index)
+        indexes.append(new._replace(is_ready=True, build=0, array_places=None if index.kind else ()))
+    yield from state.catalogue.change_indexes(collection, indexes, number + len(added))
 
 
 def finish_builds(state: StoreState, collection: Collection) -> Steps[None]:

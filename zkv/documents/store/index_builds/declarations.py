@@ -19,7 +19,7 @@ from zkv.documents.store.catalogue.forms import Form, first_marks
 from zkv.documents.store.catalogue.known_declarations import Declared, FailedBuild, KnownDeclarations, Status
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.absent_indexes import mark_absent
-from zkv.documents.store.index_builds.builds import try_build
+from zkv.documents.store.index_builds.builds import add_to_empty, try_build
 from zkv.documents.store.indexes.declared import (
     RETIRED,
     fingerprint,
@@ -65,7 +65,7 @@ def has_documents(state: StoreState, collection: Collection, filter: Mapping[str
 
 
 class Declarations:
-    """The indexes that one model declares for a collection. The state is that of a client, not of a transaction.
+    """The indexes that one model declares for a collection. The state is that of a client, except for `create`.
 
     `form` is that of the model. With `is_strict`, an absent index is built again unless a migration has retired it,
     and a unique one must count each null.
@@ -119,16 +119,33 @@ class Declarations:
         yield from mark_absent(current, [one.definition for one in found if not is_enforced(one.definition, current)])
         return found
 
-    def build(self, *, is_explicit: bool = False, with_ttl: bool = True) -> Steps[Collection]:
+    def create(self, *, with_ttl: bool = True) -> Steps[bool]:
+        """In a transaction, create the collection with its indexes and their records. False: the name is taken."""
+        catalogue = self._state.catalogue
+        if not (yield from catalogue.create(self._namespace, has_text=first_marks(self._form))):
+            return False
+        collection = yield from catalogue.find_or_create(self._namespace)
+        for one in self.compare(collection):
+            if with_ttl or not one.expires:  # each index has an event of its own in change streams
+                index = one.definition
+                yield from add_to_empty(
+                    self._state, collection, [index.with_nulls() if index.allows_many_nulls else index]
+                )
+                collection = yield from catalogue.find_or_create(self._namespace)
+        return (yield from self._record(collection))
+
+    def build(
+        self, current: Collection | None = None, *, is_explicit: bool = False, with_ttl: bool = True
+    ) -> Steps[Collection]:
         """Create the collection and its new indexes, record them, and return the resulting state.
 
         Each index is a build of its own, whose failure is noted in `known`. An explicit call does not pause after an
-        earlier failure, and also builds the indexes that were dropped by hand.
+        earlier failure, and also builds the indexes that were dropped by hand. `current` saves the first read.
         """
         failed: set[bytes] = set()
         first: Collection | None = None
         for _ in attempts():
-            collection = yield from self._state.catalogue.current(self._namespace)
+            collection, current = current or (yield from self._state.catalogue.current(self._namespace)), None
             if collection is None:
                 yield from self._state.catalogue.create(self._namespace, has_text=first_marks(self._form))
                 continue

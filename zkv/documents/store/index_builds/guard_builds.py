@@ -13,7 +13,7 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.catalogue import check, rows_with_prefix
 from zkv.documents.store.catalogue.forms import Form, WantedGuard
 from zkv.documents.store.catalogue.state import StoreState, attempts
-from zkv.documents.store.index_builds.builds import await_build, begin_build, remove
+from zkv.documents.store.index_builds.builds import add_to_empty, await_build, begin_build, remove
 from zkv.documents.store.index_builds.declarations import has_documents
 from zkv.documents.store.indexes.guard_indexes import GUARD_INDEXES_MAX, GUARD_PREFIX, guard_index
 from zkv.documents.store.indexes.specs import numbered
@@ -22,13 +22,13 @@ from zkv.documents.store.layout.collection import GUARD_FIELDS, Collection, Inde
 from zkv.documents.store.layout.keys import DECLARED
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.planning.other_forms import usual_guard_indexes
-from zkv.errors import AccessDeniedError, OutOfDiskSpace, QuotaExceeded, ZkvError
+from zkv.errors import AccessDeniedError, NoSuchTenant, OutOfDiskSpace, QuotaExceeded, ZkvError
 
 _USUAL_MAX: Final = GUARD_INDEXES_MAX // 2  # the rest is for queries, and for another release
 _MANY_DOCUMENTS: Final = 200  # no request waits until so many are indexed
 _UNASKED: Final = "unasked "  # before the name in a key of `Form.postponed`: no query has needed this index yet
 _LACKED: Final = DECLARED + b"guard "  # before the name in the key of a record; its value is the deviation's path
-_CANNOT_WRITE: Final = (AccessDeniedError, DocumentError, OutOfDiskSpace, QuotaExceeded)
+_CANNOT_WRITE: Final = (AccessDeniedError, DocumentError, NoSuchTenant, OutOfDiskSpace, QuotaExceeded)
 
 
 def build_guard_index(
@@ -58,6 +58,13 @@ def postpone_usual(form: Form, collection: Collection) -> None:
         key = (collection.id, _UNASKED + index.name)
         if index.name not in existing and key not in form.unbuildable:
             form.postponed[key] = WantedGuard(index)
+
+
+def add_usual_to_empty(state: StoreState, namespace: Namespace, form: Form) -> Steps[None]:
+    """Add the guard indexes of usual queries to a collection that this transaction has just created."""
+    collection = yield from state.catalogue.find(namespace)
+    if collection is not None and (usual := usual_guard_indexes(form, collection)[:_USUAL_MAX]):
+        yield from add_to_empty(state, collection, usual)
 
 
 def build_postponed(state: StoreState, namespace: Namespace, form: Form) -> Steps[None]:

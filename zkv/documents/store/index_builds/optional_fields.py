@@ -39,7 +39,9 @@ def allow_nulls_in_transaction(
 ) -> Steps[None]:
     """As `allow_nulls`. In a large collection, this builds outside the transaction, and raises IndexReplaced."""
     client = client._replace(catalogue=client.catalogue.acting_for(state.catalogue.authority))
-    is_large = yield from outside_transaction(has_documents(client, collection, {}, _MANY_DOCUMENTS))
+    is_large = False
+    if not state.has_named(collection.namespace):  # otherwise even its tenant may exist only in the transaction
+        is_large = yield from outside_transaction(has_documents(client, collection, {}, _MANY_DOCUMENTS))
     if is_large or not all(one.is_ready for one in collection.indexes):
         yield from outside_transaction(allow_nulls(client, collection, index))
         raise IndexReplaced(f"the index {index.name} was replaced to allow many nulls")

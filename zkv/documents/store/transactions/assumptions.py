@@ -5,13 +5,29 @@ the next read of documents, and count as reads from then on (rule 88). A wrong a
 attempt that can be repeated may assume, and its repetition reads.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Any
 
+from zkv.core.client.request import Request
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.commands import PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.meter import each
 from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, UNIQUE_ENTRY, is_in_bucket, kind_of
+
+
+class Assuming(Request[Any]):
+    """Wraps a request whose rows the transaction may assume: those of `rows` as they are there, the others as absent.
+
+    The operation must show nothing of the answer to its caller.
+    """
+
+    __slots__ = ("request", "rows")
+
+    def __init__(self, request: Request[Any], rows: Mapping[bytes, Row | None]) -> None:
+        super().__init__()
+        self.request = request
+        self.rows = rows
 
 
 def assumed_rows(operations: Sequence[AtomicOperation], unknown: set[bytes]) -> dict[bytes, Row | None]:

@@ -10,7 +10,7 @@ def test_tenants_wait_for_the_last_older_node() -> None:
     cluster.ask(MayCreateTenants(1))
     assert isinstance(cluster.answer_to(1), m.AdminOk)
 
-    connections = cluster.driver.liveness.connections
+    connections = cluster.coordinator.liveness.connections
     node = next(iter(connections))
     connections[node].protocol = 8
     cluster.ask(MayCreateTenants(2))

@@ -5,6 +5,7 @@ from collections.abc import Collection
 from zkv.core.coordinator.schedulers.hash_borders import serving_nodes
 from zkv.core.coordinator.schedulers.merges import bytes_together_max
 from zkv.core.coordinator.schedulers.splits import split_size
+from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.formats.redis import is_redis_database
 from zkv.core.placement.shard_counts import spread_size
 from zkv.core.placement.table_placement import ring_of, shard_token
@@ -201,6 +202,8 @@ class Explanations:
             if info.partitioner == Partitioner.RANGE:
                 why += ", the keys ascend"
             why += ", or it would divide too many transactions or scans"
+            if self._map.tables[info.table].name == DOCUMENTS:
+                why += ", or make the batches of tenants too small"
             return f", above {status.hot_above:.0f}; a split cannot help because {why}"
         return f"; it splits after some time above {status.hot_above:.0f}"
 

@@ -13,6 +13,7 @@ from random import Random
 from typing import NamedTuple
 
 from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, FakeNode, create
+from zkv.core.formats import apps, tenants
 from zkv.core.message import Message
 from zkv.core.placement.range_balancer import FOLLOWER_COST
 from zkv.core.protocol import messages as m
@@ -21,7 +22,9 @@ from zkv.core.shard.descriptor import ShardDescriptor, leader_of
 from zkv.ids import NodeId
 
 APPS = [b"app%02d" % number for number in range(48)]
-APP_BYTES, APP_WRITES = 1_250_000, 1_250
+# The partition of each of 1,000 tenants. No split separates equal keys.
+TENANTS = sorted(apps.app_prefix(tenants.partition_of("shop", str(number)))[: apps.DIGITS] for number in range(1_000))
+BYTES, WRITES = 60_000_000, 60_000  # of all apps or tenants together
 IDLE_SHARD_BYTES = 200_000_000
 COPIED_BYTES_PER_MS = 30_000
 NOISE = 0.1  # the largest relative error of a reported rate
@@ -44,17 +47,19 @@ class Growth(NamedTuple):
 
 
 class GrowingCluster(FakeCluster):
-    """A cluster with a range table of equally busy apps, and one of idle shards."""
+    """A cluster with a range table of equally busy apps or tenants, and one of idle shards."""
 
-    def __init__(self, idle_shards: int, seed: int) -> None:
+    def __init__(self, idle_shards: int, seed: int, keys: list[bytes]) -> None:
         super().__init__("n1", "n2", "n3", seed=seed)
+        self._keys = keys
         self._noise = Random(seed)
         self._copied_ms: dict[Member, int] = {}
         self._has_new_leader = False
         self.on_order = self._can_obey
         self.run_until(lambda: self.serves("default"))
         self.ask(m.DropTable(1, "default"))
-        self.ask(create(2, "apps", partitioner=RANGE))
+        splits = tuple(split.encode() for split in apps.SPLITS) if keys is TENANTS else ()
+        self.ask(create(2, "apps", partitioner=RANGE, splits=splits))
         if idle_shards:
             self.ask(create(3, "idle", partitioner=RANGE, splits=tuple(b"%03d" % n for n in range(1, idle_shards))))
         self.run_until(lambda: self.serves("apps"))
@@ -88,18 +93,24 @@ class GrowingCluster(FakeCluster):
                 loads[voter.node] += len(self._apps_of(info)) * (1 if voter.replica == info.leader else follower_cost)
         return round(sum(loads.values()) / max(loads.values()), 1)
 
+    def busy_shards(self) -> int:
+        return sum(bool(self._apps_of(info)) for info in self.shards_of("apps"))
+
     def _apps_of(self, info: ShardDescriptor) -> list[bytes]:
-        if self.state.map.tables[info.table].name != "apps":
-            return []
-        return APPS[bisect_left(APPS, info.start) : bisect_left(APPS, info.end) if info.end else None]
+        keys = self._keys
+        return keys[bisect_left(keys, info.start) : bisect_left(keys, info.end) if info.end else None]
 
     def _stats_of(self, info: ShardDescriptor) -> m.ShardStats:
-        apps = self._apps_of(info)
-        if not apps:
+        if self.state.map.tables[info.table].name != "apps":
             return m.ShardStats(info.shard, info.range_version, b"", IDLE_SHARD_BYTES, 0, writes=0)
-        rate = round(len(apps) * APP_WRITES * self._noise.uniform(1 - NOISE, 1 + NOISE))
-        key = apps[round(len(apps) * self._noise.uniform(0.45, 0.55))] if len(apps) > 1 else b""
-        return m.ShardStats(info.shard, info.range_version, b"", len(apps) * APP_BYTES, rate, 100, key, rate)
+        keys, key = self._apps_of(info), b""
+        part = len(keys) / len(self._keys)
+        rate = round(part * WRITES * self._noise.uniform(1 - NOISE, 1 + NOISE))
+        if len(set(keys)) > 1:
+            middle = len(keys) * self._noise.uniform(0.45, 0.55)
+            key = min(set(keys) - {keys[0]}, key=lambda key: abs(bisect_left(keys, key) - middle))
+        load = (rate, 100, key, rate, self._keys is TENANTS)
+        return m.ShardStats(info.shard, info.range_version, b"", round(part * BYTES), *load)
 
     def _report_stats(self) -> None:
         led: dict[NodeId, list[m.ShardStats]] = {}
@@ -118,14 +129,14 @@ class GrowingCluster(FakeCluster):
         return self.now_ms >= self._copied_ms.setdefault(order.member, self.now_ms + size // COPIED_BYTES_PER_MS)
 
 
-def grow(*, idle_shards: int, after_s: int, later_s: int = HOUR_S, seed: int = 1) -> Growth:
+def grow(*, idle_shards: int, after_s: int, later_s: int = HOUR_S, seed: int = 1, keys: list[bytes] = APPS) -> Growth:
     """Add nine nodes to three loaded ones, measure the spreads after `after_s`, and count the changes of `later_s`."""
-    cluster = GrowingCluster(idle_shards, seed)
+    cluster = GrowingCluster(idle_shards, seed, keys)
     cluster.advance(300)
     for number in range(4, 13):
         cluster.join(f"n{number}")
     cluster.advance(after_s)
-    writes, work, shards = cluster.spread(1), cluster.spread(FOLLOWER_COST), len(cluster.shards_of("apps"))
+    writes, work, shards = cluster.spread(1), cluster.spread(FOLLOWER_COST), cluster.busy_shards()
     cluster.sent.clear()
     cluster.advance(later_s)
     orders = [order for _, order in cluster.sent]

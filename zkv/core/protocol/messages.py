@@ -351,6 +351,7 @@ class ShardStats(Report, frozen=True, gc=False):
     yet. `requests`: operations per second; -1: not known yet. `sampled`: operations with known keys; 0: too few.
     `load_split_key`: a border that lowers the work of the busier side; b"": no key does.
     `writes`: the part of `requests` that every replica applies; -1: not known, as from a node before protocol 8.
+    `writes_tenants`: writes of tenants are most of its work.
     """
 
     shard: ShardId
@@ -361,6 +362,7 @@ class ShardStats(Report, frozen=True, gc=False):
     sampled: int = 0
     load_split_key: _Key = b""
     writes: int = -1
+    writes_tenants: bool = False
 
 
 class ShardStatsReport(Report, tag=58, frozen=True, gc=False):

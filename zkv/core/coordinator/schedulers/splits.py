@@ -10,6 +10,9 @@ hot in every report of its leader for `hot_ms`, so a short burst causes no split
 each node can lead its fair share of the load, and no further. A hash table with one shard for each node needs no
 more, so its shards are hot only on a node that leads more than EVEN_SHARE of the average rate.
 
+Each further shard makes the batches of tenants' commits smaller, and every replica applies them. So a shard that mostly
+writes tenants is hot only above EVEN_SHARE of the average rate, and only if some node has no replica of it.
+
 In a table with a delimiter, the split key moves to the beginning of a key group. A shard with one key group is not
 split, unless that key group has been cut. In a hash table, the split key moves to the beginning of a slot, and a shard
 with one slot is not split.
@@ -112,7 +115,8 @@ class SplitScheduler:
         is_even = nodes * sum([self._asked.get(shard, 0) for shard in received]) <= EVEN_SHARE * self._asked_sum
         for shard, size in received.items():
             version, first_ms, _ = self._hot.pop(shard, (-1, 0, 0))
-            if 0 < above < size.requests and not (is_even and _is_one_for_each_node(shard, state.map, nodes)):
+            is_above = 0 < above < size.requests and not self._keeps_tenants(size, state.map, nodes)
+            if is_above and not (is_even and _is_one_for_each_node(shard, state.map, nodes)):
                 first_ms = first_ms if version == size.range_version else now_ms
                 self._hot[shard] = (size.range_version, first_ms, now_ms)
                 is_hot = is_hot or self._is_hot(size, state.setting(settings.HOT_MS))
@@ -174,17 +178,21 @@ class SplitScheduler:
                 yield size, size.load_split_key, why
 
     def statistics(self, state: CoordinatorState) -> dict[str, float | list[int]]:
-        """Return the threshold for hot shards in requests a second (0: off), and the hot shards without a split key.
+        """Return the threshold for hot shards in requests a second (0: off), and the hot shards that no split helps.
 
         `split_above`: the present split size. `one_group`: the shards whose bytes are all in one key group.
         """
         self._follow(state)
         above = self._hot_threshold(state)
         hot = [size for size in self.latest.values() if 0 < above < size.requests]
+        nodes = self._leading_nodes(state.map)
+        kept = {size.shard for size in hot if self._keeps_tenants(size, state.map, nodes)}
         return {
             "hot_above": round(above, 1),
             "split_above": self._split_size,
-            "hot_keys": [size.shard for size in hot if size.sampled and not size.load_split_key],
+            "hot_keys": [
+                size.shard for size in hot if size.shard in kept or (size.sampled and not size.load_split_key)
+            ],
             "one_group": [size.shard for size in self.latest.values() if _is_one_group(size, state.map)],
         }
 
@@ -262,6 +270,13 @@ class SplitScheduler:
         """
         version, first_ms, last_ms = self._hot.get(size.shard, (-1, 0, 0))
         return version == size.range_version and last_ms - first_ms >= hot_ms and bool(size.load_split_key)
+
+    def _keeps_tenants(self, size: ShardStats, shard_map: IndexedMap, nodes: int) -> bool:
+        """Whether the shard mostly writes tenants, and its smaller batches would cost more than a split gains."""
+        if not size.writes_tenants:
+            return False
+        is_on_all_nodes = len(shard_map.shards[size.shard].membership.voters) >= shard_map.accepting_nodes
+        return is_on_all_nodes or nodes * size.requests <= EVEN_SHARE * self._asked_sum
 
     def _leading_nodes(self, shard_map: IndexedMap) -> int:
         return shard_map.accepting_nodes - sum(map(len, self.homes.values()))

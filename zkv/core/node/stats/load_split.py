@@ -13,7 +13,8 @@ from itertools import accumulate
 from operator import itemgetter
 from typing import Final
 
-from zkv.core.formats.app_borders import border_between_apps
+from zkv.core.formats.app_borders import border_between_apps, outside_partitions
+from zkv.core.formats.apps import partition_of
 from zkv.core.node.stats.key_sampler import Sampled
 
 ENOUGH: Final = 40  # a smaller sample gives no split key
@@ -61,6 +62,13 @@ class _Sums:
         return self.work[place], self._if_divided[place]
 
 
+def mostly_writes_tenants(sample: list[Sampled]) -> bool:
+    """Whether writes in partitions are more than half of the work, in a sample of the table `documents`."""
+    some = sample[:: max(len(sample) // ENOUGH, 1)]
+    written = [one.work for one in some if one.work == WRITE and partition_of(one.key)]
+    return 2 * sum(written) > sum([one.work for one in some])
+
+
 def load_split_key(
     sample: list[Sampled], unit_of: Callable[[bytes], bytes], burst: Work | None, *, has_apps: bool
 ) -> bytes:
@@ -68,11 +76,13 @@ def load_split_key(
 
     `unit_of` returns the nearest possible border at or below a key. In an earlier `burst` of commits, the divided ones
     may cost no more than the half that a split can save. The best border divides no request, then lies between apps,
-    and then leaves the least work.
+    and then leaves the least work. None lies inside a partition, even while its tenants are only read.
     """
     middle = len(sample) // 2
     older, newer = Work(sample[:middle]), Work(sample[middle:])
     borders = {unit_of(key) for key in older.first_keys()}
+    if has_apps:
+        borders = {outside_partitions(key) for key in borders}
     between_apps = {border_between_apps(b"", key) for key in borders if has_apps}
     choices: list[tuple[bool, bool, float, bytes]] = []
     for border in borders | between_apps:

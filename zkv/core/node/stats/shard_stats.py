@@ -6,6 +6,7 @@ from zkv import limits
 from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.deleted_versions import replica_bound
+from zkv.core.node.stats.load_split import mostly_writes_tenants
 from zkv.core.node.stats.replica_counts import Size, counts_of
 from zkv.core.node.stats.request_rate import RequestRates
 from zkv.core.node.stats.request_sampler import RequestSampler
@@ -62,7 +63,9 @@ class ShardStatsCollector:
             name, delimiter = self._table(info)
             cut = cut_groups(info.start, info.end, delimiter)
             sampled, by_load = self._asked.split_key(shard, name, delimiter, cut)
-            asked = (requests, sampled, _rounded(info, by_load), self._asked.writes_among(shard, requests))
+            writes_tenants = name == DOCUMENTS and mostly_writes_tenants(self._asked.samples.of(shard))
+            writes = self._asked.writes_among(shard, requests)
+            asked = (requests, sampled, _rounded(info, by_load), writes, writes_tenants)
             if size >= 0:
                 by_size = _rounded(info, counts.spread().middle(delimiter, cut, has_apps=name == DOCUMENTS))
                 found.append(ShardStats(shard, range_version, by_size, size, *asked))

@@ -1,10 +1,12 @@
 """The distribution of the bytes of a shard over its keys, with at most 2 * MARKS_MAX keys."""
 
 from bisect import bisect_right
+from collections.abc import Callable
 from itertools import pairwise
 from typing import Final
 
-from zkv.core.formats.app_borders import border_between_apps
+from zkv.core.formats.app_borders import border_between_apps, border_between_tenants
+from zkv.core.formats.apps import partition_of
 from zkv.core.shardmap.key_groups import unit_start
 
 MARKS_MAX: Final = 64  # when thinned; twice as many before that
@@ -42,13 +44,28 @@ class SizeHistogram:
         """The known key that is nearest to the middle of the bytes, `shortened`; b"" if there is none.
 
         With a delimiter, the key is the beginning of a key group other than the first, or lies inside one of the key
-        groups in `cut`. With `has_apps`, it is a border between apps if one is near.
+        groups in `cut`. With `has_apps`, it is a border between apps if one is near. It lies inside a partition
+        only if that has all the bytes, and inside a tenant only if the partition has no other.
         """
         arguments = (delimiter, cut, has_apps)
         if self._middle is None or self._middle[0] != arguments:  # cached: most shards change rarely
             middle = self._find_middle(delimiter, cut)
-            self._middle = (arguments, self._between_apps(middle) if has_apps and middle else middle)
+            if has_apps and partition_of(middle):
+                middle = self._most_even(border_between_apps) or self._most_even(border_between_tenants) or middle
+            elif has_apps and middle:
+                middle = self._between_apps(middle)
+            self._middle = (arguments, middle)
         return self._middle[1]
+
+    def _most_even(self, border_between: Callable[[bytes, bytes], bytes]) -> bytes:
+        """Return the most even border of this kind that has bytes on both sides, or b"" if there is none."""
+        found: list[tuple[int, bytes]] = []
+        before = 0
+        for (previous, size), (key, _) in pairwise(sorted(self.marks)):
+            before += size
+            if 0 < before < self.bytes and (border := border_between(previous, key)):
+                found.append((abs(2 * before - self.bytes), border))
+        return min(found)[1] if found else b""
 
     def _between_apps(self, middle: bytes) -> bytes:
         """Return the most even border between apps, if it is at `middle` or leaves each side a quarter of the bytes."""

@@ -96,6 +96,7 @@ class Code(IntEnum):
     InterruptedAtShutdown = 11600
     Interrupted = 11601
     OutOfDiskSpace = 14031
+    NoSuchTenant = 90001  # MongoDB has no such code
 
 
 class DocumentError(ZkvError):

@@ -6,6 +6,7 @@ from typing import Any
 
 import bson
 
+from tests.documents.store.memory import MemoryStore
 from tests.documents.store.shop import Shop
 from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.formats import tenants, upkeep
@@ -29,8 +30,10 @@ INVOICES = invoices_of("acme")
 class TenantShop(Shop):
     """It begins with the tenant `acme`, which has no collection."""
 
-    def __init__(self) -> None:
+    def __init__(self, memory: MemoryStore | None = None) -> None:
         super().__init__()
+        if memory is not None:
+            self.memory = memory
         self.create("acme")
 
     def create(self, name: str, app: str = APP) -> str:

@@ -23,6 +23,11 @@ def new_id_in(tenant_prefix: bytes, uuid: bytes) -> bytes:
     return tenant_prefix + blake2b(uuid, digest_size=ID_BYTES // 2).hexdigest().encode()
 
 
+def tenant_id_in(collection_id: bytes) -> str:
+    """Return the ID of the tenant in a result of `new_id_in`."""
+    return collection_id[-ID_BYTES - 1 - tenants.ID_DIGITS : -ID_BYTES - 1].decode()
+
+
 def new_id(database: str, uuid: bytes) -> bytes:
     """Return the digits of the database, followed by a hash of its name and of the collection's random `uuid`.
 

@@ -34,6 +34,7 @@ PREFIX_PATTERN: Final = _APP + rb"t\.[0-9a-f]{%d}\." % ID_DIGITS
 CATALOGUE_PATTERN: Final = _APP + rb"c\./"
 _PREFIX: Final = re.compile(PREFIX_PATTERN)
 _APP_NAME: Final = re.compile(apps.NAME_PATTERN)
+_DATABASE_MAX: Final = 64 + 3 * limits.TENANT_NAME_BYTES_MAX  # characters; the cache keeps no longer text
 _ESCAPED: Final = re.compile(r'[\x00-\x20\x7f/\\."$*<>:|?%]')
 
 
@@ -115,7 +116,7 @@ def database_of(app: str, name: str) -> str:
 
 def tenant_of(database: str) -> tuple[str, str] | None:
     """The app and the name of the tenant that has this database, or None if `database_of` returns no such name."""
-    return _tenant_of(database) if SEPARATOR in database else None
+    return _tenant_of(database) if SEPARATOR in database and len(database) <= _DATABASE_MAX else None
 
 
 @lru_cache(maxsize=1_024)

@@ -116,6 +116,27 @@ class Find(NamedTuple):
     limit: int = 0
 
 
+class QualifiedName(str):
+    """The name of a collection that a stage gives with its database. `Collections` decides whether that is allowed."""
+
+    __slots__ = ()
+
+    @classmethod
+    def of(cls, database: str, collection: str) -> "QualifiedName":
+        """Join the names by a NUL, which neither can have."""
+        return cls(f"{database}\0{collection}")
+
+    @property
+    def database(self) -> str:
+        """The name of the database."""
+        return self.partition("\0")[0]
+
+    @property
+    def collection(self) -> str:
+        """The name of the collection."""
+        return self.partition("\0")[2]
+
+
 class Collections(Protocol):
     """The interface through which stages read other collections of the database."""
 

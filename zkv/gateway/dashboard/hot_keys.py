@@ -41,7 +41,7 @@ async def readable(
     for rate, table, text in found:
         key, item = bytes.fromhex(text), None
         if table == keys.TABLE:
-            item = await _document(client, key, collections.get(key[: keys.COLLECTION_ID_BYTES]))
+            item = await _document(client, key, collections.get(keys.collection_id_of(key)))
         elif may_read(table) and table in TABLES[:DATABASES] and is_metadata(key):
             item = {"kind": "redis", "source": str(TABLES.index(table)), "name": line_of(key_of(key))}
         elif may_read(table) and not is_of_gateways(table):

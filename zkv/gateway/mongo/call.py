@@ -15,6 +15,8 @@ from zkv.client.runners import start
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import ServerLogin
 from zkv.core.client.seen_time import SeenTime
+from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.formats import tenants
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import tick
 from zkv.documents.scalars.types import type_name
@@ -222,7 +224,7 @@ class Call:
     __slots__ = (
         *("command", "cursor_id", "deadline", "declared", "gateway", "is_killed", "name", "peer", "request"),
         *("began_s", "operation_id", "reads", "rights", "session", "snapshot", "transaction", "written"),
-        *("_transaction_store", "before_request", "is_repetition"),
+        *("_tenant", "_transaction_store", "before_request", "is_repetition"),
     )
 
     def __init__(self, gateway: Gateway, peer: Peer, request: Request, declared: Command) -> None:
@@ -246,6 +248,9 @@ class Call:
         self.written: Sequence[Mapping[str, Any]] = ()
         self.rights = self._admit() if gateway.access.has_users else None
         check_request(declared, request)
+        database = self.command["$db"]
+        named = tenants.tenant_of(database) if tenants.SEPARATOR in database else None
+        self._tenant = None if named is None else Tenant(*named)  # a command and its cursor stay with one id
         given = self.command.get("lsid")
         self.session = b"" if given is None else session_bytes(given)
         # For getMore, the field is the time to wait for events.
@@ -368,6 +373,8 @@ class Call:
         store = store.for_command(
             self.reads, partial(self.gateway.new_file, self.peer, self.peer.login, self.authority)
         )
+        if self._tenant is not None:
+            store = store.in_tenant(self._tenant)
         if self.command.get("bypassDocumentValidation"):
             store = store.without_validation()
         if (allows_disk := self.command.get("allowDiskUse")) is not None and not allows_disk:

@@ -4,6 +4,7 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from zkv.core.access.rules import Right
+from zkv.core.formats import tenants
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import limits
 from zkv.gateway.mongo.command_fields import Fields, check_fields, unknown_field
@@ -74,7 +75,7 @@ def check_request(declared: Command, request: Request) -> None:
     database = body.get("$db")
     if not isinstance(database, str):
         raise DocumentError("OP_MSG requests require a $db argument", 40571)
-    if len(database) > limits.DATABASE_BYTES_MAX:
+    if len(database) > limits.DATABASE_BYTES_MAX and tenants.tenant_of(database) is None:
         raise DocumentError(f"a database name has at most {limits.DATABASE_BYTES_MAX} bytes", Code.InvalidNamespace)
     if declared.is_for_admin and database != "admin":
         raise DocumentError(f"{name} may only be run against the admin database.", Code.Unauthorized)

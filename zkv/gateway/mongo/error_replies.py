@@ -10,6 +10,7 @@ from zkv.errors import (
     Conflict,
     InvalidRequest,
     NoSuchTable,
+    NoSuchTenant,
     OutOfDiskSpace,
     Overloaded,
     QuotaExceeded,
@@ -30,6 +31,7 @@ _CODES: Final[dict[type[ZkvError], Code]] = {
     Overloaded: Code.IngressRequestRateLimitExceeded,
     QuotaExceeded: Code.OutOfDiskSpace,
     NoSuchTable: Code.NamespaceNotFound,
+    NoSuchTenant: Code.NoSuchTenant,  # drivers would take NamespaceNotFound for an empty list
     Conflict: Code.WriteConflict,
     TooLarge: Code.BSONObjectTooLarge,
     InvalidRequest: Code.BadValue,

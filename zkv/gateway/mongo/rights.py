@@ -1,7 +1,8 @@
 """Checks a user's rights on databases and collections as the document store opens them.
 
 A grant can name the whole table `documents`, one collection as in `documents.shop.people`, or a database as in
-`documents.shop.*`. The name of a database has no dot, so these names are never ambiguous.
+`documents.shop.*`. The name of a database has no dot, so these names are never ambiguous. The database of a tenant
+needs a grant on all of its app's database, as it does at the nodes.
 """
 
 from functools import lru_cache
@@ -9,6 +10,7 @@ from typing import Final
 
 from zkv.core.access.changes import find_user, grants_of
 from zkv.core.access.rules import CLUSTER, AccessRules, Right
+from zkv.core.formats import tenants
 from zkv.documents.store.catalogue.access_rights import ALL, ALL_DOCUMENTS, Authority
 from zkv.documents.store.catalogue.name_rules import check_name, is_temporary
 from zkv.documents.store.layout.collection import Namespace
@@ -45,6 +47,8 @@ class Rights(Authority):
         """Return whether the user has the right on at least a part of the database, or of any database."""
         if self._caller.may(right, TABLE):
             return True
+        if tenants.tenant_of(database) is not None:
+            return self.may(right, Namespace(database, ALL))
         login, policy = self._caller.login, self._caller.access.rules.policy
         user = find_user(policy, login.user) if login is not None and self._caller.is_admitted else None
         grants = [grant for role in (user.roles if user is not None else ()) for grant in grants_of(policy, role)]
@@ -104,6 +108,9 @@ def _names(namespace: Namespace) -> tuple[str, ...]:
     """
     if namespace is ALL_DOCUMENTS:
         return (TABLE,)
+    if tenants.SEPARATOR in namespace.database:
+        tenant = tenants.tenant_of(namespace.database)
+        return (TABLE,) if tenant is None else (TABLE, f"{TABLE}.{tenant[0]}.{ALL}")
     return TABLE, f"{TABLE}.{namespace.database}.{ALL if is_temporary(namespace) else namespace.collection}"
 
 

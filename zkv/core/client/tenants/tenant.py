@@ -68,13 +68,14 @@ class Tenant:
         self.key = tenants.rows_prefix(self.partition) + name.encode()
         self.database = tenants.database_of(app, name)
         self._id = id
-        self._pending: tuple[TransactionBuffer, str] | None = None
+        self._pending: dict[TransactionBuffer, str] = {}
 
     @property
     def id(self) -> str:
         """The id of the tenant to which this use is bound, or "" before the first successful operation."""
-        if self._pending is not None and self._pending[0].has_committed:
-            self._id, self._pending = self._id or self._pending[1], None
+        for transaction, id in self._pending.items():
+            if transaction.has_committed:
+                self._id, self._pending = self._id or id, {}
         return self._id
 
     def admits(self, id: str) -> bool:
@@ -90,7 +91,8 @@ class Tenant:
     def bind_at_commit(self, transaction: TransactionBuffer, id: str) -> None:
         """Record that a transaction uses the tenant with this id, which its commit will confirm."""
         if not self.id:
-            self._pending = transaction, id
+            others = {one: its for one, its in self._pending.items() if one.may_have_effect or not one.is_finished}
+            self._pending = {**others, transaction: id}
 
     def missing(self, *, is_replaced: bool = False) -> NoSuchTenant:
         """The error for a tenant that does not exist, or whose name now means another one."""

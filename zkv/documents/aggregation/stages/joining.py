@@ -3,7 +3,7 @@
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from functools import cache, partial
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from bson import Int64
 
@@ -20,6 +20,7 @@ from zkv.documents.aggregation.stage import (
     Document,
     Item,
     Memory,
+    QualifiedName,
     Scope,
     Stage,
     Stages,
@@ -53,15 +54,17 @@ FACET_MEMORY = "$facet needs more than 104857600 bytes for its documents"
 
 
 def _name_of_collection(stage: str, name: Any, scope: Scope) -> str:
-    """Check that `name` is a string, count it in `scope.foreign` as a collection that is read, and return it."""
+    """Check a string or `{db, coll}`, count it in `scope.foreign` as a collection that is read, and return it."""
     if isinstance(name, Mapping):
-        message = f"{stage} with syntax {{from: {{db:<>, coll:<>}},..}} is not supported"
-        raise DocumentError(f"{message} for {shown(name)}", Code.FailedToParse)
-    if not is_string(name) or type_name(name) != "string":  # JavaScript is a subclass
+        if name.keys() != {"db", "coll"} or {*map(type_name, name.values())} != {"string"}:
+            message = f"{stage} with syntax {{from: {{db:<>, coll:<>}},..}} is not supported"
+            raise DocumentError(f"{message} for {shown(name)}", Code.FailedToParse)
+        name = QualifiedName.of(name["db"], name["coll"])
+    elif not is_string(name) or type_name(name) != "string":  # JavaScript is a subclass
         message = f"{stage} 'from' field must be a string, but found {type_name(name)}"
         raise DocumentError(message, Code.FailedToParse)
     scope.foreign[name] = scope.foreign.get(name, 0) + 1
-    return name
+    return cast(str, name)
 
 
 def _compile_lookup(spec: Any, scope: Scope) -> Stage:
@@ -379,14 +382,15 @@ def _compile_union(spec: Any, scope: Scope) -> Stage:
     if not isinstance(spec, Mapping):
         message = f"the $unionWith stage specification must be an object or string, but found {type_name(spec)}"
         raise DocumentError(message, Code.FailedToParse)
-    check_fields("$unionWith", spec, {"coll", "pipeline"}, set())
+    check_fields("$unionWith", spec, {"coll", "pipeline", *(["db"] if "coll" in spec else [])}, set())
     if not is_string(spec.get("coll", "")):
         message = f"BSON field '$unionWith.coll' is the wrong type '{type_name(spec['coll'])}', expected type 'string'"
         raise DocumentError(message, Code.TypeMismatch)
     if "coll" not in spec and "pipeline" not in spec:
         message = "$unionWith stage without explicit collection must have a pipeline with $documents as first stage"
         raise DocumentError(message, Code.FailedToParse)
-    name = _name_of_collection("$unionWith", spec["coll"], scope) if "coll" in spec else None
+    given = {"db": spec["db"], "coll": spec["coll"]} if "db" in spec else spec.get("coll")
+    name = _name_of_collection("$unionWith", given, scope) if "coll" in spec else None
     read = _compile_read(name, scope.compile_pipeline(spec.get("pipeline", []), "$unionWith", collection=name))
     return lambda context: _Appended(lambda: read(context))
 

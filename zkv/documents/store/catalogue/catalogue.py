@@ -11,25 +11,28 @@ Only the catalogue knows the keys of a collection. It gives them out, also from 
 right. Each write needs `find_to_write`, or a method here that changes the collection.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence, Set
 from contextlib import suppress
 from typing import Any, Final, cast
 
 from zkv.core.access.rules import Right
-from zkv.core.client.scan import ScanRow
-from zkv.core.formats import collection_ids, tenants
+from zkv.core.formats import apps, collection_ids, tenants
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import Delete, Put, PutIf
 from zkv.core.shard.key_layout import Row
-from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.environment import Environment
-from zkv.documents.errors import Code, DocumentError, WriteConflict
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue import due_records
 from zkv.documents.store.catalogue.access_rights import ALL, Authority
 from zkv.documents.store.catalogue.collection_cache import InheritedCollections
 from zkv.documents.store.catalogue.eviction import trim
 from zkv.documents.store.catalogue.index_library_versions import id_index
 from zkv.documents.store.catalogue.name_rules import check_database, check_name, check_new_name, is_temporary
+from zkv.documents.store.catalogue.reads import has_index_row, listed_names, read_collection, read_row
+from zkv.documents.store.catalogue.reads import incomplete as incomplete
+from zkv.documents.store.catalogue.reads import name_in as name_in
+from zkv.documents.store.catalogue.reads import read_rows as read_rows
+from zkv.documents.store.catalogue.reads import rows_with_prefix as rows_with_prefix
 from zkv.documents.store.catalogue.retries_after_many_drops import outdate_forgotten
 from zkv.documents.store.catalogue.tenancy import NO_TENANCY, Site, Tenancy
 from zkv.documents.store.catalogue.unused_ids import unused_id_checks
@@ -45,12 +48,10 @@ from zkv.documents.store.layout.collection import (
     Collection,
     Index,
     Namespace,
-    decode_name_row,
     encode_former,
     encode_indexes,
     encode_name_row,
     index_row_keys,
-    with_indexes,
 )
 from zkv.documents.store.layout.keys import (
     CATALOGUE_DROPPED,
@@ -60,7 +61,6 @@ from zkv.documents.store.layout.keys import (
     DESCRIPTION,
     INDEXES,
     RENAMED,
-    SLASH,
     former_key,
     name_key,
 )
@@ -70,7 +70,6 @@ from zkv.errors import AccessDeniedError, NoSuchTable, TableExists
 from zkv.limits import KEEP_CHANGES_MS_MAX
 
 EARLIER_NAME_TTL_MS: Final = KEEP_CHANGES_MS_MAX + 86_400_000  # longer than any change is kept
-_CACHED_MAX: Final = 50_000  # collections
 
 
 Requirement = Callable[[Collection | None], object]  # raises DocumentError if the collection does not suit a command
@@ -160,7 +159,7 @@ class Catalogue:
                 return known
         check_name(namespace)
         self.forget(namespace)
-        found = yield from _read_collection(namespace, self.tenancy)
+        found = yield from read_collection(namespace, self.tenancy)
         if namespace in self._requirements:
             self._requirements[namespace](found)
         if found is not None:
@@ -186,10 +185,10 @@ class Catalogue:
             found = yield from self.without_view(namespace)
             if found is not None and found.id == collection.id:
                 return found
-            if not (yield from _has_index_row(collection)):
+            if not (yield from has_index_row(collection)):
                 break
             try:
-                names = yield from self.all_names()
+                names = yield from self.all_names(namespace.database if tenants.tenant_of(namespace.database) else None)
             except AccessDeniedError:  # the nodes confine this client to some databases
                 names = yield from self.all_names(namespace.database)
             namespace = next((listed.namespace for listed in names if listed.id == collection.id), None)
@@ -211,7 +210,7 @@ class Catalogue:
         """Cache a collection that this client has just read or committed."""
         self._collections[collection.namespace] = collection
         if isinstance(self._collections, dict):
-            trim(self._collections, _CACHED_MAX)
+            trim(self._collections, limits.CACHED_COLLECTIONS)
 
     def forget(self, namespace: Namespace) -> None:
         """Remove the collection from the cache, so that its next use reads it again."""
@@ -410,22 +409,31 @@ class Catalogue:
             check_database(database)
         if not self.authority.may_some(Right.READ, database or ALL):
             return []
-        found = yield from (_listed(CATALOGUE_NAMES) if database is None else self._listed_in(database, prefix))
+        found = yield from (listed_names(CATALOGUE_NAMES) if database is None else self._listed_in(database, prefix))
         return [listed for listed in found if self.authority.may(Right.READ, listed.namespace)]
 
     def _listed_in(self, database: str, prefix: str) -> Steps[list[Collection]]:
         """List the names of a database. Those of a tenant lie between two reads that find the same tenant."""
         site = yield from self.site_of(database)
         while True:
-            found = yield from _listed(name_key(database, prefix))
+            found = yield from listed_names(name_key(database, prefix))
             before, site = site, (yield from self.site_of(database))
             if site == before:
                 return found
 
+    def with_ids(self, ids: Set[bytes]) -> Steps[list[Collection]]:
+        """List the collections that have these ids, also in tenants. Their indexes are not read."""
+        partitions = {apps.partition_of(one) for one in ids}
+        prefixes = {tenants.catalogue_prefix(one) + b"n" if one else CATALOGUE_NAMES for one in partitions}
+        found: list[Collection] = []
+        for prefix in sorted(prefixes):
+            found += [one for one in (yield from listed_names(prefix)) if one.id in ids]
+        return [one for one in found if self.authority.may(Right.READ, one.namespace)]
+
     def all_ids(self) -> Steps[dict[bytes, Namespace]]:
         """Map the ids of all collections to their names, including recently dropped ones. No right is checked."""
         # In this order, a collection that is dropped in between is in both lists.
-        found = {listed.id: listed.namespace for listed in (yield from _listed(CATALOGUE_NAMES))}
+        found = {listed.id: listed.namespace for listed in (yield from listed_names(CATALOGUE_NAMES))}
         for key, _, value in (yield from rows_with_prefix(CATALOGUE_DROPPED)):
             found[key.removeprefix(CATALOGUE_DROPPED)] = name_in(value)
         return found
@@ -436,12 +444,12 @@ class Catalogue:
         The table is created if it is missing. If a transaction has locked a row, the write waits and is repeated.
         """
         while (outcome := (yield from self._write_catalogue(operations))).failed == requests.LOCKED:
-            yield from _read_row(cast(PutIf, operations[0]).key)  # waits for the other transaction
+            yield from read_row(cast(PutIf, operations[0]).key)  # waits for the other transaction
         return outcome.failed is None
 
     def _cached(self, namespace: Namespace) -> Collection | None:
         known = self._collections.get(namespace)
-        return known if known is None or self.tenancy is NO_TENANCY or self.tenancy.admits(known) else None
+        return known if known is None or self.tenancy.tenant is None or self.tenancy.admits(known) else None
 
     def _create(self, namespace: Namespace, define: Callable[[Site], Collection]) -> Steps[bool]:
         """Create the collection from `define`, which is called again if its id is in use. False: its name is taken."""
@@ -456,7 +464,7 @@ class Catalogue:
             work = due_records.of_work(new) if is_temporary(namespace) else []
             if (yield from self.write([put, *checks, *_root_marks(new), *gain, *index_rows(new), *work])):
                 return True
-            if (yield from _read_row(put.key)) is not None:
+            if (yield from read_row(put.key)) is not None:
                 return False
 
     def _noted(self, collection: Collection, some: Sequence[collection_event_notes.Note]) -> list[AtomicOperation]:
@@ -540,33 +548,9 @@ class Catalogue:
         return new.with_roots() if is_sharded and any(map(new.is_global, indexes)) else new
 
 
-def _listed(prefix: bytes) -> Steps[list[Collection]]:
-    return [
-        decode_name_row(name_in(key[key.index(SLASH) + 2 :]), value, version)
-        for key, version, value in (yield from rows_with_prefix(prefix))
-    ]
-
-
 def random_bytes(environment: Environment, count: int) -> bytes:
     """Return random bytes, for an id or a name that no other client will choose."""
     return bytes(int(environment.random() * 256) for _ in range(count))
-
-
-def rows_with_prefix(prefix: bytes, page_rows: int = 0) -> Steps[list[ScanRow]]:
-    """Read all rows with this key prefix, in pages of `page_rows` if given. Without a table, there are none."""
-    found: list[ScanRow] = []
-    position: bytes | None = None
-    while True:
-        try:
-            page = yield requests.scan_page(
-                prefix, after_prefix(prefix), limit=page_rows or limits.PAGE_ROWS, position=position
-            )
-        except NoSuchTable:
-            return []
-        found += page.rows
-        position = page.position
-        if position is None:
-            return found
 
 
 def index_rows(collection: Collection) -> list[AtomicOperation]:
@@ -612,71 +596,6 @@ def name_rows(collection: Collection, *, renames: bool = False) -> list[AtomicOp
         PutWithTtl(prefix + RENAMED + version.to_bytes(8, "big"), name, EARLIER_NAME_TTL_MS)
         for prefix, version in zip(collection.roots, collection.versions, strict=True)
     ]
-
-
-def name_in(value: bytes) -> Namespace:
-    """Decode the name in a row that a drop or a rename has left."""
-    return Namespace(*value.decode().split("\0"))
-
-
-def read_rows(keys: Sequence[bytes]) -> Steps[dict[bytes, Row | None]]:
-    """Read the rows with these keys. If the table does not exist, all of them count as absent."""
-    try:
-        rows: dict[bytes, Row | None] = yield requests.read_rows(keys)
-    except NoSuchTable:
-        return dict.fromkeys(keys)
-    return rows
-
-
-def _read_row(key: bytes) -> Steps[Row | None]:
-    return (yield from read_rows([key]))[key]
-
-
-def _has_index_row(collection: Collection) -> Steps[bool]:
-    """Whether the collection still exists. Its index row can move to the bucket root, so that is read second."""
-    for prefix in (collection.prefixes[0], collection.with_roots().roots[0]):
-        if (yield from _read_row(prefix + INDEXES)) is not None:
-            return True
-    return False
-
-
-def _read_collection(namespace: Namespace, tenancy: Tenancy) -> Steps[Collection | None]:
-    """Read the name's row, the index rows, and the name's row again, to detect a rename in between.
-
-    The row of the former collections is read even if the name is absent. By that row, a transaction notices a
-    collection that has come and gone.
-    """
-    key = name_key(*namespace)
-    of_name = [key, former_key(*namespace), *tenancy.keys(namespace.database)]
-    again = yield from read_rows(of_name)
-    name_row = again[key]
-    for _ in range(limits.ATTEMPTS_MAX):
-        tenancy.site(namespace.database, again)
-        if name_row is None:
-            return None
-        collection = decode_name_row(namespace, name_row.value, name_row.version)
-        if VIEW_ON in collection.options:
-            raise IsView(View(namespace, collection.options, name_row.version))
-        rows = [row for row in (yield from read_rows(index_row_keys(collection.roots))).values() if row is not None]
-        counts = [prefix + COUNT for prefix in collection.prefixes]
-        earlier = (yield from read_rows([*counts, *collection.root_marks])) if collection.has_roots else {}
-        again = yield from read_rows(of_name)
-        before, name_row, former = name_row, again[key], again[former_key(*namespace)]
-        if name_row != before:
-            continue
-        if len(rows) < len(collection.prefixes):
-            raise incomplete(namespace)
-        if len({row.value for row in rows}) == 1:
-            count = sum(int(row.value) for row in map(earlier.get, counts) if row is not None)
-            collection = collection._replace(former=former.value if former is not None else None, earlier_count=count)
-            return with_indexes(collection, rows[0].value, [row.version for row in rows])
-    raise WriteConflict(f"other clients changed the collection {namespace} too often")
-
-
-def incomplete(namespace: Namespace) -> DocumentError:
-    """The error for a collection that lacks some of its rows."""
-    what = f"rows of the collection {namespace} are missing; if a restore is in progress, wait for its end"
-    return DocumentError(what, Code.InternalError)
 
 
 def is_current(collection: Collection, bucket: int, row: Row | None) -> bool:

@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from zkv.core.shard.atomic_batch import CheckRange
 from zkv.documents.collation import Collation
@@ -10,6 +10,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import WriteConflict
 from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.catalogue.eviction import trim
 from zkv.documents.store.catalogue.forms import Form, WantedGuard
 from zkv.documents.store.catalogue.index_usage import Reads
 from zkv.documents.store.catalogue.known_declarations import KnownDeclarations
@@ -18,6 +19,7 @@ from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentCon
 from zkv.documents.store.catalogue.recent_duplicates import RecentDuplicates
 from zkv.documents.store.catalogue.sample_segments import RecentSegments
 from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
+from zkv.documents.store.catalogue.tenancy import joined_namespace
 from zkv.documents.store.catalogue.validators import WriteCheck
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.layout import limits
@@ -26,8 +28,6 @@ from zkv.documents.store.layout.keys import name_key
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Sessions
-
-_DECLARATIONS_MAX: Final = 10_000  # collections; a gateway adds each one in which it drops an index
 
 
 class StoreState(NamedTuple):
@@ -78,16 +78,15 @@ class StoreState(NamedTuple):
     database_of: Callable[[str], str] | None = None  # see `DocumentStore.joining`
 
     def joined(self, database: str, name: str) -> Namespace:
-        """The collection that a stage means by a name alone, in a pipeline on this database."""
-        return Namespace(database if self.database_of is None else self.database_of(name), name)
+        """The collection that a stage means by this name, in a pipeline on this database. Raises DocumentError."""
+        return joined_namespace(database, name, self.database_of)
 
     def known_declarations(self, collection: Collection) -> KnownDeclarations:
         """Return what this client knows. It starts anew after a drop, a rename, a restore, or a drop of all indexes."""
         known = self.declarations.get(collection.namespace)
         if known is None or not known.holds_for(collection):
-            if len(self.declarations) >= _DECLARATIONS_MAX:
-                self.declarations.clear()
             known = self.declarations[collection.namespace] = KnownDeclarations(collection)
+            trim(self.declarations, limits.CACHED_COLLECTIONS)
         return known
 
     def has_named(self, namespace: Namespace) -> bool:

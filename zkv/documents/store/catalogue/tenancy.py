@@ -4,8 +4,9 @@ A name row is read together with the tenant row, and a new one requires that row
 no tenant row: its id shows the tenant's ID, and the drop of the tenant deletes its index row.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
+from weakref import ref
 
 from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.client.transactions.reads import ReadValue
@@ -13,8 +14,9 @@ from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import collection_ids, tenants
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.key_layout import Row
+from zkv.documents.aggregation.stage import QualifiedName
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import TABLE
 
 
@@ -35,11 +37,16 @@ SHARED: Final = Site()
 class Tenancy(NamedTuple):
     """What an operation knows of tenants beside the stored rows.
 
-    It keeps to the id of `tenant`. `rows` is the buffer of its transaction, which can have created a tenant.
+    It keeps to the id of `tenant`. `transaction` is a weak reference, because that buffer owns the operation's store.
     """
 
     tenant: Tenant | None = None
-    rows: TransactionBuffer | None = None
+    transaction: "ref[TransactionBuffer] | None" = None
+
+    @property
+    def rows(self) -> TransactionBuffer | None:
+        """The buffer of the operation's transaction, which can have created a tenant."""
+        return None if self.transaction is None else self.transaction()
 
     def keys(self, database: str) -> list[bytes]:
         """The keys of the rows that `site` needs: that of the tenant row, or none."""
@@ -68,22 +75,22 @@ class Tenancy(NamedTuple):
     def admits(self, collection: Collection) -> bool:
         """Whether the operation may try this cached collection."""
         tenant = self._own(collection.namespace.database)
-        return tenant is None or tenant.admits(tenants.id_in(collection.id))
+        return tenant is None or tenant.admits(collection_ids.tenant_id_in(collection.id))
 
     def confirm(self, collection: Collection) -> None:
         """Bind the operation's tenant to a collection whose index row a read or a write has found current."""
         tenant = self._own(collection.namespace.database)
         if tenant is not None:
-            self._bind(tenant, tenants.id_in(collection.id))
+            self._bind(tenant, collection_ids.tenant_id_in(collection.id))
 
     def _own(self, database: str) -> Tenant | None:
         return self.tenant if self.tenant is not None and self.tenant.database == database else None
 
     def _bind(self, tenant: Tenant, tenant_id: str) -> None:
-        if self.rows is None:
+        if self.transaction is None:
             tenant.bind(tenant_id)
-        else:
-            tenant.bind_at_commit(self.rows, tenant_id)
+        elif (rows := self.transaction()) is not None:
+            tenant.bind_at_commit(rows, tenant_id)
 
 
 NO_TENANCY: Final = Tenancy()
@@ -93,3 +100,22 @@ def refuse_in_tenant(database: str, what: str, advice: str) -> None:
     """Raise DocumentError if this is the database of a tenant, which cannot have `what`."""
     if tenants.tenant_of(database) is not None:
         raise DocumentError(f"the tenant database {database} cannot have {what}; {advice}", Code.CommandNotSupported)
+
+
+def refuse_sharding(database: str) -> None:
+    """Raise DocumentError if this is the database of a tenant. Buckets would separate the rows of its transactions."""
+    refuse_in_tenant(database, "a sharded collection", "a collection that outgrows its shard is cut without that")
+
+
+def joined_namespace(database: str, name: str, database_of: Callable[[str], str] | None = None) -> Namespace:
+    """Return the collection that a stage names, in a pipeline on this database. Raises DocumentError.
+
+    Only a pipeline in a tenant can give a database, and that must be its own or that of its app.
+    """
+    if not isinstance(name, QualifiedName):
+        return Namespace(database if database_of is None else database_of(name), name)
+    app = tenants.app_of_database(database)
+    if app == database or name.database not in (app, database):
+        what = f"a join with {{db, coll}} is not supported from {database} into the database {name.database[:100]!r}"
+        raise DocumentError(f"{what}: only a tenant can join the collections of its app", Code.FailedToParse)
+    return Namespace(name.database, name.collection)

@@ -10,6 +10,7 @@ from zkv.documents.aggregation.stage import Stages, parse_stage
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.access_rights import ALL, ALL_DOCUMENTS
 from zkv.documents.store.catalogue.name_rules import check_database
+from zkv.documents.store.catalogue.tenancy import refuse_in_tenant
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection, parse_token
 from zkv.documents.store.changes.cluster_time import stamp_of
 from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME
@@ -113,6 +114,7 @@ def _choice(spec: Mapping[str, Any], name: str, allowed: Sequence[str]) -> str:
 
 def _scope(database: str, collection: str, *, is_cluster: bool) -> Scope:
     check_database(database)
+    refuse_in_tenant(database, "a change stream", "queue a job in the transaction that writes")
     if not is_cluster:
         return Scope(database, collection)
     if database != "admin" or collection:

@@ -1,17 +1,19 @@
 """What the catalogue knows of a collection: its id, its buckets and its indexes."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
+from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from bson.binary import UUID_SUBTYPE, Binary
 
+from zkv.core.formats import tenants
 from zkv.documents.collation import Collation
 from zkv.documents.collation.options import approximate_collation, stored_collation
 from zkv.documents.scalars.types import TYPE_NUMBERS
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.buckets import bucket_of, bucket_prefixes
-from zkv.documents.store.layout.keys import HAS_ROOT, INDEXES, ROOT, index_prefix
+from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, HAS_ROOT, INDEXES, ROOT, index_prefix
 from zkv.documents.values.order import OBJECT, STRING
 
 Rename = tuple[str, str, str]  # see `zkv.client.models.renames`
@@ -25,6 +27,7 @@ _DECOY_NUMBER: Final = 0xC000  # see `_without_decoys`
 CHANGEABLE: Final = ("expireAfterSeconds", "hidden")  # the options of an index that `collMod` can set
 _NO_RENEWAL: Final = ("ICU 9999", "it needs a gateway of zkv 0.7.0")  # that release stores it beside a decoy
 _NO_VALIDATION: Final[Document] = {"validator": {}, "moderate": False, "before": False}
+_SHARED_BYTES_MAX: Final = 16 * 1024
 _EARLIER_MAX = 100  # a cursor survives so many changes of the options between two of its pages
 
 
@@ -214,6 +217,13 @@ class Collection(NamedTuple):
         That is the bucket root if there is one, and else the bucket itself.
         """
         return self.root_prefixes or self.prefixes
+
+    @property
+    def family(self) -> Hashable:
+        """What the collections share whose equal indexes give equal plans: those of one name in an app's tenants."""
+        if len(self.id) == COLLECTION_ID_BYTES or self.options:
+            return self.id
+        return self.namespace.database.partition(tenants.SEPARATOR)[0], self.namespace.collection
 
     @property
     def has_roots(self) -> bool:
@@ -449,10 +459,21 @@ def _stored_options(index: Index) -> Document:
 
 def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) -> Collection:
     """Return the collection with the indexes and the validator that are decoded from the value of an index row."""
-    content = decode(value)
+    fields = _shared_fields(value) if len(value) <= _SHARED_BYTES_MAX else _index_row_fields(value)
+    return collection._replace(versions=tuple(versions), **fields)
+
+
+@lru_cache(maxsize=1_024)
+def _shared_fields(value: bytes) -> Mapping[str, Any]:
+    """Decode an index row once for all collections that have it, as those of many tenants do."""
+    return _index_row_fields(value)
+
+
+def _index_row_fields(value: bytes) -> Mapping[str, Any]:
+    content, placed = decode(value), {}
     if "placed" in content:
         content["indexes"] = content["placed"]
-        collection = collection._replace(declared_key=content["key"], placement=tuple(content["placement"]))
+        placed = {"declared_key": content["key"], "placement": tuple(content["placement"])}
     indexes = tuple(
         Index(
             row["number"],
@@ -471,7 +492,8 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
         for row in content["indexes"]
     )
     validation, (renames, readers, has_text) = _without_model_records(content.get("validation", b""))
-    return collection._replace(
+    return dict(
+        placed,
         indexes=_without_decoys(indexes),
         next_index=content["next"],
         cleared_at=content.get("cleared", 0),
@@ -480,7 +502,6 @@ def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) 
             TextReader(path, kind, tuple(required), tuple(map(tuple, tags))) for path, kind, required, tags in readers
         ),
         has_text=dict(has_text),
-        versions=tuple(versions),
         validation=validation,
     )
 

@@ -103,6 +103,17 @@ def require_rights(state: StoreState, namespace: Namespace, pipeline: Pipeline) 
         require(Right.WRITE, _target(state, namespace, output))
 
 
+def require_one_database(state: StoreState, view: Namespace, pipeline: Pipeline) -> None:
+    """Raise DocumentError if a pipeline on a view means a tenant's collection, which the view's stages must not get."""
+    names = list(pipeline.foreign)
+    if pipeline.output is not None and not pipeline.output.database:
+        names.append(pipeline.output.collection)
+    for name in names:
+        if state.joined(view.database, name).database != view.database:
+            what = f"a pipeline on the view {view} cannot use the tenant's collection {name}; begin on that one"
+            raise DocumentError(what, Code.OptionNotSupportedOnView)
+
+
 def _target(state: StoreState, source: Namespace, output: Output) -> Namespace:
     if output.database:
         return Namespace(output.database, output.collection)

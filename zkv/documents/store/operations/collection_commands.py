@@ -11,6 +11,7 @@ from zkv.documents.store.capped.options import cap_changes, refuse_in_transactio
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.garbage import delete_some
 from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.catalogue.tenancy import refuse_sharding
 from zkv.documents.store.catalogue.validators import IMAGES, OPTIONS, check_options
 from zkv.documents.store.catalogue.view import View
 from zkv.documents.store.changes.collection_event_notes import modification_note
@@ -37,6 +38,8 @@ def create_collection(
     if refused:
         raise DocumentError(f"the option {refused[0]} is not supported", Code.InvalidOptions)
     check_options("create", options)
+    if is_sharded:
+        refuse_sharding(namespace.database)
     collation = parse_collation(options.get("collation"))
     if collation is not None:
         options = {**options, "collation": collation.document(options["collation"]["locale"])}

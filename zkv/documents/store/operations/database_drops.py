@@ -15,6 +15,7 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.changes.descriptions import describe_database_drop
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.keys import (
     CATALOGUE_DATABASE_DROPS,
     CATALOGUE_DROPPED,
@@ -25,6 +26,7 @@ from zkv.documents.store.layout.keys import (
 from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps, unfinished
 from zkv.documents.store.views.definitions import drop_views
+from zkv.errors import NoSuchTenant
 
 _MARKED_MAX: Final = 400  # collections: the marks are one transaction
 _NONCE_BYTES: Final = 8
@@ -53,15 +55,22 @@ def _finish(state: StoreState, key: bytes) -> Steps[None]:
     while (row := (yield from read_rows([key]))[key]) is not None:
         prefixes = row.value.split()
         wanted = {collection_id_of(prefix) for prefix in prefixes}
-        left = [one for one in (yield from state.catalogue.all_names(database)) if one.id in wanted]
-        for listed in left:
-            collection = yield from state.catalogue.without_view(listed.namespace)
-            if collection is not None and collection.id == listed.id:
-                # The condition keeps a client that was paused from dropping what a restore has brought back.
-                yield from state.catalogue.remove(collection, also=[CheckVersion(key, row.version)])
+        try:
+            left = [one for one in (yield from state.catalogue.all_names(database)) if one.id in wanted]
+            for listed in left:
+                yield from _remove(state, listed, CheckVersion(key, row.version))
+        except NoSuchTenant:  # its drop has removed all collections
+            left, prefixes = [], []
         if not left:
             marks = yield from _marks(database, prefixes[:_MARKED_MAX], state.catalogue.stamp())
             yield requests.write([Delete(key, row.version), *marks])
+
+
+def _remove(state: StoreState, listed: Collection, is_wanted: CheckVersion) -> Steps[None]:
+    """Drop a collection. The condition keeps a client that was paused from dropping what a restore has brought back."""
+    collection = yield from state.catalogue.without_view(listed.namespace)
+    if collection is not None and collection.id == listed.id:
+        yield from state.catalogue.remove(collection, also=[is_wanted])
 
 
 def _marks(database: str, prefixes: Sequence[bytes], stamp: int) -> Steps[list[AtomicOperation]]:

@@ -20,7 +20,7 @@ from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import exact_documents
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.operations.aggregates import aggregate, require_rights
+from zkv.documents.store.operations.aggregates import aggregate, require_one_database, require_rights
 from zkv.documents.store.operations.explanations import Verbosity
 from zkv.documents.store.operations.pipeline_collation import in_collation
 from zkv.documents.store.planning.min_max import Bounds, Hint
@@ -93,6 +93,7 @@ class Aggregation(NamedTuple):
         if pipeline.source is not None:
             raise IsView(view)
         require_rights(self.state, view.namespace, pipeline)
+        require_one_database(self.state, view.namespace, pipeline)
         state, source, stages, _ = yield from resolve(self.state, view)
         return (yield from self._replace(state=state, stages=[*stages, *self.stages])._on_collection(source))
 

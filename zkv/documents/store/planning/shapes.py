@@ -44,7 +44,7 @@ def plans_by_shape(
 ) -> list[Plan]:
     """List the candidates of a valid query without a hint or a collation, as `make_plans` does."""
     shape = _shape_of(spec, sort)
-    key = collection.id, shape, has_limit
+    key = collection.family, shape, has_limit
     indexes, templates = cache.shapes.get(key, (None, ()))
     if indexes == collection.indexes and (plans := _filled(templates, spec)):
         return plans

@@ -13,6 +13,7 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.catalogue import Catalogue, is_current
 from zkv.documents.store.catalogue.state import attempts
+from zkv.documents.store.catalogue.tenancy import Tenancy
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import Collection, Index, Namespace, index_row_keys
 from zkv.documents.store.layout.keys import COUNT
@@ -96,8 +97,6 @@ class OpenCollection:
         """
         if is_current(self.collection, bucket, row):
             self.is_confirmed = True
-            if self._catalogue is not None and self._catalogue.tenancy.tenant is not None:
-                self._catalogue.tenancy.confirm(self.collection)
             return
         if not self.is_confirmed or self._catalogue is None:
             raise ChangedCollection
@@ -182,7 +181,7 @@ def read_checked(
             break
         try:
             try:
-                return (yield from _confirmed(OpenCollection(collection, catalogue), read))
+                return (yield from _confirmed(OpenCollection(collection, catalogue), read, catalogue.tenancy))
             except NeedsOtherPlan as need:
                 preparation = need.preparation
             if preparation is not None:
@@ -192,7 +191,7 @@ def read_checked(
     return nothing
 
 
-def _confirmed(opened: OpenCollection, read: Callable[[OpenCollection], Steps[T]]) -> Steps[T]:
+def _confirmed(opened: OpenCollection, read: Callable[[OpenCollection], Steps[T]], tenancy: Tenancy) -> Steps[T]:
     try:
         result = yield from read(opened)
     except DocumentError:
@@ -201,6 +200,8 @@ def _confirmed(opened: OpenCollection, read: Callable[[OpenCollection], Steps[T]
         raise
     if not opened.is_confirmed:
         yield from opened.check()
+    if tenancy.tenant is not None:
+        tenancy.confirm(opened.collection)
     return result
 
 

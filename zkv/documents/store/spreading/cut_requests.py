@@ -10,6 +10,7 @@ from typing import Final
 
 from zkv.core.client import admin
 from zkv.core.client.group_cuts import keys_to_cut_at, shards_of
+from zkv.core.formats import tenants
 from zkv.core.shardmap.key_groups import group_start
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.core.shardmap.partitioner import after_prefix
@@ -18,7 +19,16 @@ from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.buckets import BUCKETS
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.keys import DOCUMENT, SLASH, TABLE, collection_id_of, is_in_root
+from zkv.documents.store.layout.keys import (
+    DOCUMENT,
+    HAS_ROOT,
+    SLASH,
+    TABLE,
+    bucket_prefix_of,
+    collection_id_of,
+    is_in_bucket,
+    is_in_root,
+)
 from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import ZkvError
@@ -33,9 +43,12 @@ def cut_oversized(state: StoreState) -> Steps[None]:
     """
     keys = [key for key in (yield from keys_to_cut_at(TABLE, SLASH)) if not is_in_root(key)]
     starts = [info.start for info in shards_of((yield admin.shard_map()), TABLE)]
-    borders = [start for start in starts if group_start(start, SLASH) != start]
-    ids = {collection_id_of(key) for key in (*keys, *borders)}
-    found = [one for one in (yield from state.catalogue.all_names()) if one.id in ids] if ids else []
+    borders = [start for start in starts if is_in_bucket(start) and group_start(start, SLASH) != start]
+    marks = [bucket_prefix_of(key) + HAS_ROOT for key in borders if tenants.data_prefix_of(key)]
+    rows = yield from requests.read_many_rows(marks, limits.READ_ROWS)
+    rooted = {collection_id_of(key) for key, row in rows.items() if row is not None}  # their names are not needed
+    ids = set(map(collection_id_of, keys)) | (set(map(collection_id_of, borders)) - rooted)
+    found = yield from state.catalogue.with_ids(ids)
     yield from each(
         [cut_collection(state.catalogue, one, [key for key in keys if key.startswith(one.id)]) for one in found]
     )

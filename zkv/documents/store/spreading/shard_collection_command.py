@@ -5,6 +5,7 @@ from typing import Any, Final, NamedTuple
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.catalogue.tenancy import refuse_sharding
 from zkv.documents.store.index_builds.builds import create_indexes
 from zkv.documents.store.index_builds.declarations import records_of
 from zkv.documents.store.layout import limits
@@ -37,6 +38,7 @@ def shard_collection(state: StoreState, namespace: Namespace, key: ShardKey) -> 
     collection already has another shard key.
     """
     _check_key(key)
+    refuse_sharding(namespace.database)
     if namespace.database in ("admin", "config", "local") or namespace.collection.startswith("system."):
         raise DocumentError(f"can't shard the system collection {namespace}", Code.IllegalOperation)
     for _ in attempts():

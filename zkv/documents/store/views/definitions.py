@@ -13,6 +13,7 @@ from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue, random_bytes, read_rows
 from zkv.documents.store.catalogue.name_rules import check_name, check_new_name
 from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.catalogue.tenancy import joined_namespace, refuse_in_tenant
 from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
 from zkv.documents.store.changes import collection_event_notes
 from zkv.documents.store.changes.descriptions import DROP
@@ -33,6 +34,7 @@ def create_view(state: StoreState, namespace: Namespace, options: Mapping[str, A
     Raises DocumentError if the name is taken, if the definition is invalid, and in a transaction.
     """
     check_new_name(namespace)
+    refuse_in_tenant(namespace.database, "a view", "run its pipeline with `aggregate`")
     if state.is_in_transaction:
         what = "Cannot create a view in a multi-document transaction"
         raise DocumentError(what, Code.OperationNotSupportedInTransaction)
@@ -161,4 +163,4 @@ def _reads(view: View) -> Iterator[Namespace]:
         what = "a view definition cannot have a stage that writes, or one that takes the place of its collection"
         raise DocumentError(what, Code.OptionNotSupportedOnView)
     yield view.source
-    yield from (Namespace(view.namespace.database, name) for name in pipeline.foreign)
+    yield from (joined_namespace(view.namespace.database, name) for name in pipeline.foreign)

@@ -182,12 +182,13 @@ class _Runner:
         try:
             outcomes = yield from self._write(collection, jobs)
             for place in range(1, len(outcomes)):
-                jobs[place].outcome = outcomes[place]
+                jobs[place].collection, jobs[place].outcome = collection, outcomes[place]
         finally:
             for job in jobs[1:]:
                 job.is_taken = False
                 if job.outcome is not None:
                     job.meter.wake()
+        first.collection = collection
         first.outcome, self._most = outcomes[0], 2 * len(outcomes)  # from now on, another thread can take the jobs
 
     def _write(self, collection: Collection, jobs: list[Job]) -> Steps[list[Outcome]]:
@@ -397,6 +398,8 @@ def _run_for_other(documents: Documents, job: Job) -> Result | None:
 
 def _fits(collection: Collection, first: Job, job: Job) -> bool:
     """Whether a job can be in the commit of the first one."""
+    if job.tenancy.tenant is not None and not job.tenancy.admits(collection):
+        return False
     if job.form is not None and job.form.renames != collection.renames:
         return False
     if job.retry is not None and not job.retry.knows_former(collection):

@@ -28,6 +28,7 @@ class Job:
     """
 
     __slots__ = (
+        "collection",
         "form",
         "has_left",
         "is_taken",
@@ -39,6 +40,7 @@ class Job:
         "sharing",
         "statement",
         "target",
+        "tenancy",
         "validates",
         "variables",
     )
@@ -60,6 +62,8 @@ class Job:
         self.statement = statement
         self.validates = state.validates
         self.form = state.form
+        self.tenancy = state.catalogue.tenancy
+        self.collection: Collection | None = None  # that of the attempt which has given the job its outcome
         self.meter = CURRENT.get()
         self.variables = copy_context()
         self.outcome: Answer | ZkvError | None = None
@@ -88,6 +92,8 @@ class Job:
             return None
         if isinstance(self.outcome, ZkvError):
             raise self.outcome
+        if self.tenancy.tenant is not None and self.collection is not None:
+            self.tenancy.confirm(self.collection)
         assert self.outcome is not None
         return self.outcome
 

@@ -1,0 +1,45 @@
+"""pymongo and an app share the collections of a tenant."""
+
+import pymongo
+import pytest
+from pymongo.errors import DuplicateKeyError, OperationFailure
+
+from zkv.documents.errors import Code
+from zkv.testing import Cluster
+
+pytestmark = [pytest.mark.cluster, pytest.mark.release]
+
+
+def test_a_driver_uses_a_tenant_as_a_database():
+    with (
+        Cluster(nodes=1, gateways=1) as cluster,
+        pymongo.MongoClient(cluster.mongo_uri) as driver,
+        cluster.client() as client,
+    ):
+        app = client.app("billing")
+        app.tenants.create("acme.com")
+        invoices, acme = app.collection("invoices", per_tenant=True), driver["billing:acme%2Ecom"]
+        driver.billing.plans.insert_one({"_id": "gold"})
+        acme.invoices.create_index("number", unique=True)
+        with driver.start_session() as session, session.start_transaction():
+            acme.invoices.insert_one({"_id": 1, "number": 7, "plan": "gold"}, session=session)
+            acme.payments.insert_one({"invoice": 1}, session=session)
+        with pytest.raises(DuplicateKeyError):
+            acme.invoices.insert_one({"number": 7})
+        acme.invoices.update_one({"number": 7}, {"$set": {"paid": True}})
+        with app.tenant("acme.com"):
+            assert invoices.find_one({"number": 7})["paid"]
+        join = {"from": {"db": "billing", "coll": "plans"}, "localField": "plan", "foreignField": "_id", "as": "plan"}
+        assert acme.invoices.aggregate([{"$lookup": join}]).next()["plan"] == [{"_id": "gold"}]
+        assert acme.list_collection_names() == ["invoices", "payments"]
+        assert acme.command("dbStats")["objects"] == 2
+        assert driver.list_database_names() == ["billing"]
+        with pytest.raises(OperationFailure, match="cannot have a change stream"):
+            acme.watch()
+        driver.drop_database(acme.name)
+        assert acme.list_collection_names() == []
+        app.tenants.drop("acme.com")
+        for call in (acme.list_collection_names, acme.invoices.list_indexes, acme.invoices.find_one):
+            with pytest.raises(OperationFailure) as caught:
+                call()
+            assert caught.value.code == Code.NoSuchTenant

@@ -17,8 +17,9 @@ from zkv.client.tasks.decorators import TaskDecorator
 from zkv.client.tasks.definitions import AppTasks, Hook
 from zkv.client.tasks.handles import JobHandle
 from zkv.client.tasks.selection import JobSelection, paused_queues, set_paused
-from zkv.client.tenants.context import TenantBlock, TenantName
+from zkv.client.tenants.context import TenantBlock, TenantName, is_per_tenant
 from zkv.client.tenants.directory import Tenants
+from zkv.client.tenants.memoized import PerTenantMemoized
 from zkv.client.transaction import Transaction
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.codecs import AnyCodec, Codec
@@ -265,19 +266,19 @@ class App:
         wait_s: Duration | None = 60,
         ignore: Iterable[str] = (),
         group: str | bool | None = None,
+        per_tenant: bool = False,
     ) -> Callable[[Callable[P, R]], Memoized[P, R]]:
         """Return a decorator that keeps a function's results for `ttl_s`. They are never evicted.
 
-        `codec` is by default the function's return annotation, or else "json". The other options are those of
-        `Table.memoize`.
+        `codec` is by default the function's return annotation, or else "json". With `per_tenant`, each tenant has its
+        own results; otherwise the function runs without a tenant. The other options are those of `Table.memoize`.
         """
         policy = MemoPolicy(ttl_s, lease_s, wait_s)
+        kind = PerTenantMemoized if is_per_tenant(per_tenant) else Memoized
 
         def decorate(function: Callable[P, R]) -> Memoized[P, R]:
             stored = result_codec(function, codec)
-            return Memoized(
-                self._connection, stored, policy, name, function, app=self._name, ignore=ignore, group=group
-            )
+            return kind(self._connection, stored, policy, name, function, app=self._name, ignore=ignore, group=group)
 
         return decorate
 

@@ -21,8 +21,9 @@ from zkv.client.tasks.decorators import AsyncTaskDecorator
 from zkv.client.tasks.definitions import AppTasks, Hook
 from zkv.client.tasks.handles import AsyncJobHandle
 from zkv.client.tasks.selection import AsyncJobSelection, paused_queues, set_paused
-from zkv.client.tenants.context import TenantBlock, TenantName
+from zkv.client.tenants.context import TenantBlock, TenantName, is_per_tenant
 from zkv.client.tenants.directory import AsyncTenants
+from zkv.client.tenants.memoized import AsyncPerTenantMemoized
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.codecs import AnyCodec, Codec
 from zkv.core.client.durations import Duration
@@ -218,14 +219,14 @@ class AsyncApp:
         wait_s: Duration | None = 60,
         ignore: Iterable[str] = (),
         group: str | bool | None = None,
+        per_tenant: bool = False,
     ) -> Callable[[Callable[P, Awaitable[R]]], AsyncMemoized[P, R]]:
         policy = MemoPolicy(ttl_s, lease_s, wait_s)
+        kind = AsyncPerTenantMemoized if is_per_tenant(per_tenant) else AsyncMemoized
 
         def decorate(function: Callable[P, Awaitable[R]]) -> AsyncMemoized[P, R]:
             stored = result_codec(function, codec)
-            return AsyncMemoized(
-                self._connection, stored, policy, name, function, app=self._name, ignore=ignore, group=group
-            )
+            return kind(self._connection, stored, policy, name, function, app=self._name, ignore=ignore, group=group)
 
         return decorate
 

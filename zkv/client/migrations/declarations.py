@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 from zkv.client.tasks.definitions import is_defined_again
+from zkv.client.tenants.context import is_per_tenant
 from zkv.errors import InvalidRequest
 
 if TYPE_CHECKING:  # bson is loaded at the first use
@@ -69,9 +70,7 @@ class Declarations:
 
     def require_placement(self, name: str, per_tenant: object) -> None:
         """Raise InvalidRequest unless the collection may be opened with this option `per_tenant`."""
-        if not isinstance(per_tenant, bool):
-            raise InvalidRequest(f"per_tenant must be True or False, not {per_tenant!r}")
-        if self.per_tenant.get(name, per_tenant) != per_tenant:
+        if self.per_tenant.get(name, per_tenant) != is_per_tenant(per_tenant):
             advice = "give all its handles the same `per_tenant`; `app.client.documents(app.name)` has the shared ones"
             raise InvalidRequest(f"the collection {name} is declared both as shared and as per_tenant", advice=advice)
 

@@ -9,6 +9,7 @@ generator or to its consumer, and gets an error.
 
 import sys
 from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
 from contextvars import ContextVar
 from types import FrameType
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -16,7 +17,7 @@ from uuid import UUID
 
 from zkv import limits
 from zkv.client import guards
-from zkv.client.tenants.frames import frames_of_task, owning_generator
+from zkv.client.tenants.frames import frames_of_task, is_for_thread_pool, owning_generator
 from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.formats import tenants
 from zkv.errors import InvalidRequest
@@ -28,6 +29,8 @@ TenantName: TypeAlias = "str | int | UUID | ObjectId"
 ENTRIES: Final = ContextVar[tuple["_Entry", ...]]("zkv.tenants", default=())  # the innermost is the last
 _probe: Final = ContextVar[None]("zkv.tenants.probe")
 _of_generators: Final[dict[FrameType, tuple["_Entry", ...]]] = {}  # their open blocks
+_ALL_APPS: Final = ""
+_NO_BLOCK: Final = nullcontext()
 
 
 def name_text(name: TenantName) -> str:
@@ -46,6 +49,13 @@ def name_text(name: TenantName) -> str:
             f"the name of a tenant has 1 to {limits.TENANT_NAME_BYTES_MAX} bytes of UTF-8: {text[:80]!r}"
         )
     return text
+
+
+def is_per_tenant(option: object) -> bool:
+    """Return the option `per_tenant`. Raises InvalidRequest."""
+    if not isinstance(option, bool):
+        raise InvalidRequest(f"per_tenant must be True or False, not {option!r}")
+    return option
 
 
 def current_tenant(app: str, part: str) -> Tenant:
@@ -68,13 +78,13 @@ def tenant_if_set(app: str) -> Tenant | None:
     return found if isinstance(found, Tenant) else None
 
 
-def has_blocks() -> bool:
-    """Whether the running code can have a tenant of any app."""
-    return bool(ENTRIES.get() or _of_generators)
+def only(tenant: Tenant | None) -> AbstractContextManager[None]:
+    """Return a block with this tenant or with none, which also hides the tenants of other apps."""
+    return Using(_ALL_APPS, tenant) if tenant is not None or ENTRIES.get() or _of_generators else _NO_BLOCK
 
 
 class _Entry:
-    """One run of a block. `generator` is the frame whose yields suspend it. `inside` is the `_running` at its start."""
+    """One run of a block. `generator` is the frame whose yields suspend it. `inside`: `_running` at its start."""
 
     __slots__ = ("_token", "app", "generator", "has_ended", "inside", "is_stranded", "process", "tenant")
 
@@ -82,7 +92,7 @@ class _Entry:
         self.app = app
         self.tenant = tenant
         self.generator = generator
-        self.inside = _running(app)
+        self.inside = _running()
         self.process = guards.current_process()
         self.has_ended = False
         self.is_stranded = False  # it has ended in another context, which could not take it out of its own
@@ -98,36 +108,35 @@ class _Entry:
         return True
 
 
-def _running(app: str) -> _Entry | None:
-    """Return the innermost block of the generators on the stack."""
-    for frame in frames_of_task() if _of_generators else ():
-        for entry in reversed(_of_generators.get(frame, ())):
-            if entry.app == app:
-                return entry
-    return None
+def _running() -> Sequence[_Entry]:
+    """List the blocks of the generators on the stack, from the innermost on."""
+    if not _of_generators:
+        return ()
+    return [entry for frame in frames_of_task() for entry in reversed(_of_generators.get(frame, ()))]
 
 
 def _resolve(app: str) -> Tenant | str:
     """Return the tenant, or else what an error adds about the reason."""
-    running, passed = _running(app), list[_Entry]()
+    running, apps = None, (app, _ALL_APPS)
+    if _of_generators:
+        running = next((one for one in _running() if one.app in apps), None)
+    suspended: list[_Entry] = []
     for entry in reversed(ENTRIES.get()):
-        if entry.app != app:
+        if entry.app not in apps:
             continue
-        if entry.generator is not None:
-            passed.append(entry)
-        elif running is None or entry.inside is running:
-            return _tenant_of(entry, passed if running is None else ())
-        else:
-            break
-    return _tenant_of(running, passed if running is None else ())
+        if entry.generator is None:
+            return _tenant_of(entry if running is None or running in entry.inside else running, app, suspended)
+        if running is None:
+            suspended.append(entry)
+    return _tenant_of(running, app, suspended)
 
 
-def _tenant_of(entry: _Entry | None, suspended: Sequence[_Entry]) -> Tenant | str:
+def _tenant_of(entry: _Entry | None, app: str, suspended: Sequence[_Entry]) -> Tenant | str:
     tenant = None if entry is None else entry.tenant
     for other in suspended:
-        if tenant is None or (_name(other) != tenant.name and not other.began_here()):
+        if tenant is None or (_database(other) != tenant.database and not other.began_here()):
             return ": a block in a generator covers neither its consumer, nor a task or thread that begins meanwhile"
-    if entry is None or tenant is None:
+    if entry is None or tenant is None or tenant.app != app:
         return ""
     if entry.process.is_forked_child:
         return ": a forked process does not inherit it"
@@ -136,13 +145,13 @@ def _tenant_of(entry: _Entry | None, suspended: Sequence[_Entry]) -> Tenant | st
     return tenant
 
 
-def _name(entry: _Entry) -> str | None:
-    return None if entry.tenant is None else entry.tenant.name
+def _database(entry: _Entry) -> str | None:
+    return None if entry.tenant is None else entry.tenant.database
 
 
 def tenants_in(entries: Sequence[_Entry]) -> object:
     """Return what a value of ENTRIES means for the code that runs with it. Equal blocks of two callers agree in it."""
-    return [(one.app, _name(one), one.generator) for one in entries]
+    return [(one.app, _database(one), one.generator) for one in entries]
 
 
 class Using:
@@ -160,7 +169,11 @@ class Using:
         return self._tenant
 
     def __enter__(self) -> None:
-        entry = _Entry(self._app, self._tenant_for_entry(), owning_generator(sys._getframe(1)))
+        caller = sys._getframe(1)
+        if is_for_thread_pool(caller):
+            what = "`with app.tenant(...)` would not cover the code after it, because a thread of a pool enters it"
+            raise InvalidRequest(what, advice="with FastAPI, use a middleware or an `async def` dependency")
+        entry = _Entry(self._app, self._tenant_for_entry(), owning_generator(caller))
         self._open[entry] = None
         if entry.generator is not None:
             _of_generators[entry.generator] = (*_of_generators.get(entry.generator, ()), entry)
@@ -180,9 +193,7 @@ class Using:
             self._end(entry)
         if stranded and kind is None:
             what = "`with app.tenant(...)` has ended in another thread or task than the one in which it began"
-            raise InvalidRequest(
-                what, advice="with FastAPI, set the tenant in a middleware or an `async def` dependency"
-            )
+            raise InvalidRequest(what, advice="enter and leave it in one function")
 
     def _end(self, entry: _Entry) -> None:
         entry.has_ended = True

@@ -1,4 +1,4 @@
-"""Finds the generators on the stack, for `context`."""
+"""Finds the code to which a `with` block belongs, and the generators that are running, for `context`."""
 
 import sys
 from collections.abc import Iterator
@@ -10,14 +10,24 @@ _GENERATOR: Final = CO_GENERATOR | CO_ASYNC_GENERATOR
 _ASYNC: Final = CO_COROUTINE | CO_ASYNC_GENERATOR
 # These functions enter or leave a block for their caller. The last two are those of an ExitStack.
 _FOR_CALLER: Final = ("__enter__", "__aenter__", "__exit__", "__aexit__", "enter_context", "enter_async_context")
+_THREAD_POOLS: Final = ("concurrent.futures.thread", "anyio._backends._asyncio")
 _RUN_FIXTURES: Final = ("_pytest.fixtures", "pytest_asyncio.plugin")
 
 
-def owning_generator(frame: FrameType | None) -> FrameType | None:
-    """Return the generator to which a block belongs that this frame enters or leaves, or None if it is no generator.
+def owning_generator(frame: FrameType) -> FrameType | None:
+    """Return the generator to which a block belongs that this frame enters or leaves, or None if it is no generator."""
+    owner = _owner(frame)
+    return owner if owner is not None and owner.f_code.co_flags & _GENERATOR else None
 
-    The one yield of a `contextmanager` or of a fixture stands for the code that the block is meant to cover.
-    """
+
+def is_for_thread_pool(frame: FrameType) -> bool:
+    """Whether a pool's thread only enters this block, for code that then runs elsewhere, as FastAPI lets it."""
+    owner = _owner(frame)
+    return owner is not None and owner.f_globals.get("__name__") in _THREAD_POOLS
+
+
+def _owner(frame: FrameType | None) -> FrameType | None:
+    """Find the code that a block is meant to cover. The one yield of a `contextmanager` or a fixture passes it on."""
     while frame is not None:
         caller = frame.f_back
         if frame.f_code.co_flags & _GENERATOR:
@@ -26,7 +36,7 @@ def owning_generator(frame: FrameType | None) -> FrameType | None:
             if caller is None or caller.f_code.co_name not in _FOR_CALLER:
                 return frame
         elif frame.f_code.co_name not in _FOR_CALLER:
-            return None
+            return frame
         frame = caller
     return None
 

@@ -48,6 +48,11 @@ def drop_results_of_app(app: str) -> Steps[None]:
     return drop_results(apps.TABLE, apps.results_prefix(app), lambda _key, _value: True)
 
 
+def drop_results_of_tenant(data_prefix: bytes) -> Steps[None]:
+    """Invalidate all results of the tenant with this `tenants.data_prefix`."""
+    return drop_results(apps.TABLE, data_prefix + apps.RESULT + b".", lambda _key, _value: True)
+
+
 def _drop_by_pages(table: str, prefix: bytes, is_wanted: IsWanted) -> Steps[None]:
     scan = Scan(table, prefix=prefix, page_size=limits.DELETED_PAGE_ROWS, headers=True)
     while (request := scan.next_request()) is not None:

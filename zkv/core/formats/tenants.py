@@ -98,6 +98,11 @@ def data_prefix(partition: str, tenant_id: str) -> bytes:
     return b"%b%b.%b." % (apps.app_prefix(partition), DATA, tenant_id.encode())
 
 
+def moved_to(prefix: bytes, app: str, key: bytes) -> bytes:
+    """The key that a cached result of the app has below a tenant's `data_prefix`."""
+    return prefix + key.removeprefix(apps.app_prefix(app))
+
+
 def data_prefix_of(key: bytes) -> bytes:
     """The `data_prefix` with which a key or the id of a collection begins, or b"" if it belongs to no tenant."""
     found = _PREFIX.match(key)

@@ -147,6 +147,11 @@ class Tenant:
         self.bind_at_commit(transaction, found.record.id)
         return found
 
+    def cached(self, known: KnownTenants) -> Found | None:
+        """Return the cached row, if this use may try it. The operation must still confirm its `check`."""
+        hint = self._hint(known)
+        return None if hint is None else self.found_in(hint)
+
     def _hint(self, known: KnownTenants) -> ReadValue | None:
         row = known.get(self.key)
         if row is None or row.value is None or (self.id and tenants.decode_record(row.value).id != self.id):

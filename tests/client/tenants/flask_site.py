@@ -1,0 +1,70 @@
+"""A site on Flask. Each answer has the names of the tenants whose documents its code has read."""
+
+from flask import Flask, g, request, stream_with_context
+
+import zkv
+
+app = zkv.App("billing", timeout_s=30)
+names = app.collection("names", per_tenant=True)
+site = Flask(__name__)
+site.register_error_handler(zkv.InvalidRequest, lambda error: (str(error), 400))
+
+
+@app.memoize(ttl_s=600, per_tenant=True)
+def cached() -> str:
+    return seen()
+
+
+def seen() -> str:
+    return names.find_one({"_id": 1})["name"]
+
+
+@site.before_request
+def enter_tenant():
+    if name := request.headers.get("by-hooks"):
+        g.tenant = app.tenant(name)
+        g.tenant.__enter__()
+
+
+@site.teardown_request
+def leave_tenant(_):
+    if "tenant" in g:
+        g.tenant.__exit__(None, None, None)
+
+
+@site.post("/plain")
+def plain():
+    return seen() + cached()
+
+
+@site.post("/failing")
+def failing():
+    raise zkv.InvalidRequest(f"failed in {seen()}")
+
+
+@site.post("/cursor")
+def cursor():
+    return stream_with_context(one["name"] * 2 for one in names.find())
+
+
+@site.post("/own-stream")
+def own_stream():
+    @stream_with_context
+    def rows():
+        with app.tenant(request.args["name"]):
+            yield seen()
+            yield seen()
+
+    return rows()
+
+
+@site.post("/stream")
+def stream():
+    @stream_with_context
+    def rows():
+        try:
+            yield seen() * 2
+        except zkv.InvalidRequest as error:
+            yield str(error)
+
+    return rows()

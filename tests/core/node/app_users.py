@@ -5,23 +5,33 @@ from itertools import count
 import bson
 from msgspec.structs import replace
 
-from tests.core.node.three_nodes import NAMES, Trio
+from tests.core.node.three_nodes import NAMES, SHARD, Trio
 from tests.core.node.users import POLICY, adopt, answer, reason_of
 from zkv.core.access.rules import Grant, Right, Role
+from zkv.core.formats import apps
+from zkv.core.shard import atomic_batch as atomic
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, AtomicOperation
-from zkv.core.shard.commands import MAJORITY, Put, ReadGroup, Reason, Written
+from zkv.core.shard.commands import MAJORITY, Put, ReadGroup, Reason, ScanGroup, Written
+from zkv.core.shard.grants.reservations import Reserve
+from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_layout import unpack_row
+from zkv.core.shard.read_views import messages as views
 from zkv.core.shard.request_groups import Group, GroupReply
+from zkv.core.shard.stamped_reads import StampedScan
 from zkv.core.shard.transactions.records import CommitShard
+from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.core.shardmap.creation_options import with_options
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.documents.store.layout.keys import name_key
-from zkv.ids import TableId
+from zkv.ids import NodeId, TableId
 
 TWIN = "shop75327"  # has the digits of "shop"
 UUID = bytes(16)
 CLIENT_ID = bytes(5) + b"\1" * 11
 ELSEWHERE = CommitShard(TableId(1), b"z", 1_000, 1)
+OWN = b"0123456789abcdef"  # a random id, as release 0.5.0 has chosen them
+FOREIGN, DROPPED, UNLISTED, TEAM = [apps.digits_of("shop") + digit * 12 for digit in (b"1", b"2", b"3", b"4")]
+HEAD = (1, SHARD, 1, 400)
 GRANTS = (
     Grant(Right.WRITE, "documents.shop.*"),
     Grant(Right.READ, "documents.team_*.*"),
@@ -78,3 +88,22 @@ class AppNodes(Trio):
         reason = reason_of(self.reply_to(group, node))
         assert reason in (None, Reason.ACCESS_DENIED), reason
         return reason is None
+
+
+def filled(nodes: AppNodes) -> AppNodes:
+    nodes.store(name_row("shop", "orders", OWN), name_row(TWIN, "orders", FOREIGN), name_row("team_a", "c", TEAM))
+    nodes.store(Put(b"catalogue/d" + DROPPED, b"bank\0old"), *[Put(one + b"/d1", b"") for one in (OWN, UNLISTED)])
+    return nodes
+
+
+def range_reads(nodes: AppNodes, start: bytes, end: bytes) -> list[Group]:
+    check = atomic.CheckRange(start, end, 99, 99)
+    return [
+        ScanGroup(*HEAD, False, start, end, b"", 10, False),
+        views.ScanPinned(*HEAD, 7, NodeId(nodes.first), start, end, 10, True),
+        nodes.batch(check),
+        WaitForChange(*HEAD, (check,)),
+        ScanJobs(*HEAD, False, start, end, b"", 1, False),
+        StampedScan(*HEAD, False, start, end, b"", 1, False, False),
+        Reserve(*HEAD, 1, 1, (), (), ((start, end),)),
+    ]

@@ -7,8 +7,22 @@ import bson
 import pytest
 from msgspec.structs import replace
 
-from tests.core.node.app_users import CLIENT_ID, ELSEWHERE, TWIN, UUID, AppNodes, name_row
-from tests.core.node.three_nodes import SHARD
+from tests.core.node.app_users import (
+    CLIENT_ID,
+    DROPPED,
+    ELSEWHERE,
+    FOREIGN,
+    HEAD,
+    OWN,
+    TEAM,
+    TWIN,
+    UNLISTED,
+    UUID,
+    AppNodes,
+    filled,
+    name_row,
+    range_reads,
+)
 from tests.core.node.users import POLICY, answer, reason_of
 from zkv.core.access.rules import AccessRules, Grant, Right, Role
 from zkv.core.formats import apps
@@ -20,33 +34,23 @@ from zkv.core.protocol.owners import OWNER_LEASE_MS, OwnerAnswer
 from zkv.core.shard import atomic_batch as atomic
 from zkv.core.shard.blocks import pack_block
 from zkv.core.shard.changefeed.messages import ReadChanges
-from zkv.core.shard.commands import Delete, Increment, Put, Reason, ScanGroup
+from zkv.core.shard.commands import Delete, Increment, Put, Reason
 from zkv.core.shard.grants.messages import CachedRead
 from zkv.core.shard.grants.reservations import EndReservation, Reserve
-from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.large_values.read_groups import ReadPiece
 from zkv.core.shard.read_views import messages as views
 from zkv.core.shard.request_groups import Group
-from zkv.core.shard.stamped_reads import StampedRead, StampedReserve, StampedScan
+from zkv.core.shard.stamped_reads import StampedRead, StampedReserve
 from zkv.core.shard.transactions.records import Participant
 from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.layout.keys import former_key, name_key
-from zkv.ids import NodeId, TableId
+from zkv.ids import TableId
 
-OWN = b"0123456789abcdef"  # a random id, as release 0.5.0 has chosen them
-FOREIGN, DROPPED, UNLISTED, TEAM = [apps.digits_of("shop") + digit * 12 for digit in (b"1", b"2", b"3", b"4")]
 NEW = new_id("shop", UUID)
 JOB = apps.queue_prefix("shop", b"mail") + b"ready/"
-HEAD = (1, SHARD, 1, 400)
 OWN_NAME = {"database": "shop", "collection": "orders"}
 FOREIGN_NAME = {"database": TWIN, "collection": "orders"}
-
-
-def filled(nodes: AppNodes) -> AppNodes:
-    nodes.store(name_row("shop", "orders", OWN), name_row(TWIN, "orders", FOREIGN), name_row("team_a", "c", TEAM))
-    nodes.store(Put(b"catalogue/d" + DROPPED, b"bank\0old"), *[Put(one + b"/d1", b"") for one in (OWN, UNLISTED)])
-    return nodes
 
 
 @pytest.fixture
@@ -59,19 +63,6 @@ def pin(nodes: AppNodes) -> views.WritesPaused:
     assert isinstance(paused, views.WritesPaused)
     answer(nodes, nodes.first, views.ResumeWrites(*HEAD, 7, paused.node, tuple(one for one, _ in paused.prepared)))
     return paused
-
-
-def range_reads(nodes: AppNodes, start: bytes, end: bytes) -> list[Group]:
-    check = atomic.CheckRange(start, end, 99, 99)
-    return [
-        ScanGroup(*HEAD, False, start, end, b"", 10, False),
-        views.ScanPinned(*HEAD, 7, NodeId(nodes.first), start, end, 10, True),
-        nodes.batch(check),
-        WaitForChange(*HEAD, (check,)),
-        ScanJobs(*HEAD, False, start, end, b"", 1, False),
-        StampedScan(*HEAD, False, start, end, b"", 1, False, False),
-        Reserve(*HEAD, 1, 1, (), (), ((start, end),)),
-    ]
 
 
 def test_each_kind_of_request_and_operation_has_a_rule() -> None:

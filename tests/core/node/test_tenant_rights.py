@@ -3,8 +3,7 @@
 import bson
 import pytest
 
-from tests.core.node.app_users import TWIN, UUID, AppNodes, name_row
-from tests.core.node.test_app_rights import FOREIGN, OWN, filled, range_reads
+from tests.core.node.app_users import FOREIGN, OWN, TWIN, UUID, AppNodes, filled, name_row, range_reads
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.formats.collection_ids import new_id, new_id_in
 from zkv.core.shard import atomic_batch as atomic

@@ -120,6 +120,7 @@ class App:
         - `concurrency` and `rate`, such as "10/s": limits in the whole cluster, for each value of `key(*arguments)`.
         - `cron` and `timezone` ("UTC"): a schedule.
         - `may_drop`: names of removed parameters and fields. A job with any other unknown one waits for another worker.
+        - `per_tenant`: a job runs in the tenant that has queued it. Ids, limits and a schedule apply to each tenant.
         """
         return TaskDecorator(self._tasks, {})
 

@@ -10,7 +10,7 @@ from zkv.client.runners import run, run_async
 from zkv.core.client.queues.dispatcher import Dispatcher
 from zkv.core.client.queues.endings import Ending
 from zkv.core.client.steps import Steps
-from zkv.core.client.tasks.source import TaskSource
+from zkv.core.client.tasks.queue_source import TaskSource
 from zkv.errors import JobFailed
 from zkv.worker.app_program import AppProgram
 from zkv.worker.attempt import Attempt
@@ -73,6 +73,7 @@ class _DueJobs:
             assert isinstance(source, TaskSource)
             source.trust_own_clock()
         self.dispatcher = Dispatcher(sources)
+        self._has_partitions = any(source.turns is not None for source in sources)
         self.count = 0
         self.is_async = False
         self._raises = raises
@@ -86,8 +87,11 @@ class _DueJobs:
         yield from self._claim(0)
         if self._error is not None:
             raise self._error
-        self.dispatcher.look_again()
+        self.dispatcher.look_again(in_partitions=False)  # they are many, so all are read only if no other job is due
         self._job = yield from self._claim(1)
+        if self._job is None and self._has_partitions and self.count:
+            self.dispatcher.look_again()
+            self._job = yield from self._claim(1)
         if self._job is None:
             return None
         callee = self._program.callee_of(self._job)
@@ -96,7 +100,7 @@ class _DueJobs:
         return callee.attempt(callee.lend(self._job))
 
     def finish(self, attempt: Attempt, ending: Ending) -> None:
-        self.dispatcher.finish(self._job, ending)
+        self.dispatcher.finish(self._job, ending).look_again()
         is_interrupt = not isinstance(attempt.error, Exception | SystemExit | asyncio.CancelledError | None)
         if ending.error and (self._raises or is_interrupt):
             self._error = attempt.error or JobFailed(ending.error, error=ending.error, advice="change the task's code")

@@ -4,7 +4,7 @@ import inspect
 import os
 import socket
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,14 +20,16 @@ from zkv.client.tasks import tracing
 from zkv.client.tasks.definitions import AppTasks, TaskDefinition
 from zkv.client.tasks.running_job import RUNNING, RunningJob
 from zkv.client.tasks.signature import Call, WouldDrop
+from zkv.client.tenants.context import Using, has_blocks
 from zkv.client.transaction import Transaction
 from zkv.core.client.queues.endings import Ending, Way, ending_of
 from zkv.core.client.queues.source import Source
 from zkv.core.client.tasks.held import TaskJob
 from zkv.core.client.tasks.source import task_sources
+from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.client.transactions.hot_rows import of_kind
 from zkv.core.client.transactions.transaction import TransactionBuffer
-from zkv.core.formats.tasks import tick_in
+from zkv.core.formats.tasks import PER_TENANT, tenant_in, tick_in, without_tenant
 from zkv.errors import InvalidRequest
 from zkv.worker.attempt import Attempt
 from zkv.worker.left_jobs import LeftJobs
@@ -36,6 +38,7 @@ from zkv.worker.settings import Settings
 
 _CONCURRENCY: Final = 10
 _CLIENT_CODE: Final = str(Path(inspect.getfile(AsyncClient)).parent) + os.sep
+_NO_BLOCK: Final = nullcontext()
 _DECODER: Final = msgspec.msgpack.Decoder(TaskJob)
 
 
@@ -52,7 +55,7 @@ class AppProgram:
         self._app = app
         self._lease_s = settings.lease_s
         self._tasks = list(app.by_name.values())
-        self.callees = {task.name: _TaskCallee(task, settings.time_limit_s) for task in self._tasks}
+        self.callees = {task.options.label: _TaskCallee(task, settings.time_limit_s) for task in self._tasks}
 
     def sources(self) -> Sequence[Source[Any]]:
         used = {task.options.queue for task in self._tasks}
@@ -74,7 +77,7 @@ class AppProgram:
         )
 
     def callee_of(self, job: TaskJob) -> "_TaskCallee":
-        return self.callees[job.record.task]
+        return self.callees[job.record.task + PER_TENANT if job.record.tenant else job.record.task]
 
     def connect(self) -> object:
         return self._app.blocking().started()
@@ -87,7 +90,7 @@ class AppProgram:
 class _TaskCallee:
     def __init__(self, task: TaskDefinition, time_limit_s: float | None) -> None:
         self.task = task
-        self.name = task.name
+        self.name = task.options.label  # a runner whose task has the other mode leaves the job to others
         self.title = f"task {task.name}"
         self.is_async = task.signature.transaction is AsyncTransaction or inspect.iscoroutinefunction(task.function)
         self.acknowledges = task.signature.transaction is not None
@@ -106,7 +109,7 @@ class _TaskCallee:
 
 class _TaskAttempt(Attempt):
     def __init__(self, callee: _TaskCallee, job: TaskJob) -> None:
-        title = f"job {job.record.id} of {callee.title}"
+        title = f"job {job.record.shown_id} of {callee.title}"
         super().__init__(callee.task.function, title, job.record.attempts, callee.time_limit_s)
         self._task = callee.task
         self._left = callee.left
@@ -115,6 +118,8 @@ class _TaskAttempt(Attempt):
         self._result: bytes | None = None
         self._transaction: TransactionBuffer | None = None
         self._may_start = True
+        record = job.record
+        self._tenant = Tenant(callee.task.app.name, record.tenant, tenant_in(record.id)) if record.tenant else None
 
     @property
     def may_have_finished(self) -> bool:
@@ -126,7 +131,7 @@ class _TaskAttempt(Attempt):
             self._may_start = run(self._task.app.blocking().ask, self._task.jobs.confirm_start(self._job))
         if not self._may_start:
             return
-        with self._in_hooks() as call:
+        with self._in_tenant(), self._in_hooks() as call:
             if self._task.signature.transaction is None:
                 self._keep(self._call(*call.args, **call.kwargs))
             else:
@@ -137,7 +142,7 @@ class _TaskAttempt(Attempt):
             self._may_start = await run_async(self._task.app.aio().ask, self._task.jobs.confirm_start(self._job))
         if not self._may_start:
             return
-        with self._in_hooks() as call:
+        with self._in_tenant(), self._in_hooks() as call:
             if self._task.signature.transaction is None:
                 self._keep(await self._limited(self._call_async(*call.args, **call.kwargs)))
             else:
@@ -145,10 +150,16 @@ class _TaskAttempt(Attempt):
                 await self._limited(client.transact(of_kind(self._transact_async, self._task.function)))
 
     def _transact(self, txn: Transaction) -> None:
+        if self._tenant is not None:  # also a job that writes only shared data stores nothing after a drop
+            connection = self._task.app.blocking()
+            run(connection.ask, self._tenant.within(connection.known_tenants, txn._buffer))
         with self._acknowledging(txn) as call:
             self._keep(self._call(txn, *call.args, **call.kwargs))
 
     async def _transact_async(self, txn: AsyncTransaction) -> None:
+        if self._tenant is not None:
+            connection = self._task.app.aio()
+            await run_async(connection.ask, self._tenant.within(connection.known_tenants, txn._buffer))
         with self._acknowledging(txn) as call:
             self._keep(await self._call_async(txn, *call.args, **call.kwargs))
 
@@ -165,13 +176,17 @@ class _TaskAttempt(Attempt):
             self._task.jobs.acknowledge(self._job, self._result, buffer)
             self._transaction = buffer
 
+    def _in_tenant(self) -> AbstractContextManager[None]:
+        """A shared task has no tenant, even if `run_jobs` runs it inside a block."""
+        return Using(self._task.app.name, self._tenant) if self._tenant or has_blocks() else _NO_BLOCK
+
     @contextmanager
     def _in_hooks(self) -> Iterator[Call]:
         """Run the block as the current job, in its span and the app's hooks."""
         task, record, options = self._task, self._job.record, self._task.options
         call = task.signature.decode(self._job.data)
         job = RunningJob(
-            record.id,
+            without_tenant(record.id) if record.tenant else record.id,
             task.name,
             self._job.queue,
             record.attempts,
@@ -180,6 +195,7 @@ class _TaskAttempt(Attempt):
             call.kwargs,
             record.ready_ms or 0,
             None if self._job.data else tick_in(record.nonce) or record.ready_ms,  # release 0.6.0 stores no tick
+            record.tenant or None,
         )
         RUNNING.set(job)
         if not task.app.hooks and not tracing.is_in_use():
@@ -208,7 +224,7 @@ class _TaskAttempt(Attempt):
             return Ending(Way.RELEASED)
         if isinstance(error, WouldDrop):
             self.error = error
-            return self._left.leave(self._job.record.id, error, self._job.claim_answered_ms)
+            return self._left.leave(self._job.record.shown_id, error, self._job.claim_answered_ms)
         return ending_of(
             error, result=self._result, final=self._final, unawaited=self._unawaited, transaction=self._transaction
         )

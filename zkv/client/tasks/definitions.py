@@ -17,10 +17,12 @@ from zkv.client.queues import surroundings
 from zkv.client.tasks.keys import key_of, require_fitting_key
 from zkv.client.tasks.running_job import RunningJob, use_own_decimal_context
 from zkv.client.tasks.signature import Call, TaskSignature
+from zkv.client.tenants.context import current_tenant
 from zkv.client.transaction import Transaction
 from zkv.core.client.durations import Duration, optional_seconds
 from zkv.core.client.tasks.jobs import TaskJobs
 from zkv.core.client.tasks.options import TaskOptions, task_options
+from zkv.core.client.tenants.tenant import Tenant
 from zkv.errors import InvalidRequest
 
 Hook: TypeAlias = Callable[[RunningJob], Iterator[None] | AbstractContextManager[Any]]
@@ -43,6 +45,7 @@ class TaskArguments(TypedDict, total=False):
     timezone: str
     skip_if_unfinished: bool
     may_drop: Collection[str]
+    per_tenant: bool
 
 
 _apps: "WeakSet[AppTasks]" = WeakSet()
@@ -143,6 +146,10 @@ class TaskDefinition:
         except (NameError, AttributeError) as error:
             what = f"an annotation of task {self.name} cannot be evaluated: {error}"
             raise InvalidRequest(what, advice="import its type outside of `if TYPE_CHECKING`") from error
+
+    def tenant(self) -> Tenant | None:
+        """Return the caller's tenant, or None for a shared task. Raises InvalidRequest."""
+        return current_tenant(self.app.name, f"task {self.name}") if self.options.per_tenant else None
 
     def worker_options(self) -> TaskOptions:
         """Return the options with the keys that a worker computes. They need the signature, and so the whole module."""

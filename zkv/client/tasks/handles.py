@@ -1,8 +1,10 @@
 """The handle of one job of a task: its status, its result, its cancellation, and its early start."""
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Generic, TypeVar, cast
 
+from zkv.client.app_connections import AppConnection, AsyncAppConnection
 from zkv.client.queues import wall_ms
 from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
@@ -10,6 +12,8 @@ from zkv.client.tasks.definitions import TaskDefinition
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
+from zkv.core.client.tasks.jobs import TaskJobs
+from zkv.core.client.tasks.of_tenants.producers import TenantJobs
 from zkv.core.client.tasks.stored_job import JobStatus, StoredJob
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import Conflict, InvalidRequest, JobFailed, ResultGone, Timeout
@@ -18,16 +22,18 @@ R_co = TypeVar("R_co", covariant=True)
 T = TypeVar("T")
 
 
-class _Handle(Generic[R_co]):
+class _Handle(ABC, Generic[R_co]):
     """The base of JobHandle and AsyncJobHandle, with all that sends no request.
 
-    `job_id` can be an id of the caller's choice. All calls belong to the `transaction` until that has ended.
+    `job_id` can be an id of the caller's choice. All calls belong to the `transaction` until that has ended. The handle
+    keeps the tenant in which it was made.
     """
 
     def __init__(
         self, task: TaskDefinition, job_id: str, *, is_new: bool = False, transaction: TransactionBuffer | None = None
     ) -> None:
         self._task = task
+        self._tenant = task.tenant()
         self._id = task.options.job_id(job_id)
         self._is_new = is_new
         self._transaction = transaction
@@ -50,21 +56,36 @@ class _Handle(Generic[R_co]):
     def _open_transaction(self) -> TransactionBuffer | None:
         return None if self._transaction is None or self._transaction.is_finished else self._transaction
 
-    def _call(self, method: Callable[[StoredJob], Steps[T]]) -> Steps[T]:
+    @abstractmethod
+    def _connection(self) -> AppConnection | AsyncAppConnection:
+        """The connection that sends the handle's requests."""
+
+    def _with_jobs(self, call: Callable[[TaskJobs], Steps[T]], *, only_reads: bool) -> Steps[T]:
+        """Make a call on the task's jobs in the handle's tenant, and in the queue that has this job."""
+
+        def in_queue(jobs: TaskJobs) -> Steps[T]:
+            return (yield from call((yield from jobs.in_queue_of(self._id))))
+
+        if self._tenant is None:
+            return (yield from in_queue(self._task.jobs))
+        of_tenant = TenantJobs(self._task.jobs, self._tenant, self._connection().known_tenants)
+        if only_reads:
+            return (yield from of_tenant.reading(self._open_transaction, in_queue))
+        return (yield from in_queue((yield from of_tenant.resolved(self._open_transaction))))
+
+    def _call(self, method: Callable[[StoredJob], Steps[T]], *, only_reads: bool = True) -> Steps[T]:
         transaction = self._open_transaction
-        jobs = yield from self._task.jobs.in_queue_of(self._id)
-        return (yield from method(jobs.job(self._id, transaction)))
+        return self._with_jobs(lambda jobs: method(jobs.job(self._id, transaction)), only_reads=only_reads)
 
     def _change(self, method: Callable[[StoredJob], Steps[bool]]) -> Steps[bool]:
         """A coroutine that was made in the transaction can begin after its failure, and must not act alone then."""
         if self._transaction is not None and self._transaction.unawaited:
             self._transaction.require_open()
-        return self._call(method)
+        return self._call(method, only_reads=False)
 
-    def _final_status(self, timeout_s: Duration | None) -> Steps[JobStatus]:
+    def _final_status(self, jobs: TaskJobs, timeout_s: Duration | None) -> Steps[JobStatus]:
         """Wait for the end of the job. A transaction reads it only afterwards, or each wait would be a conflict."""
         transaction = self._open_transaction
-        jobs = yield from self._task.jobs.in_queue_of(self._id)
         job = jobs.job(self._id, transaction)
         if not job.is_changed:
             status = yield from jobs.wait(self._id, timeout_s, self._note_queued)
@@ -80,7 +101,7 @@ class _Handle(Generic[R_co]):
     def _result(self, timeout_s: Duration | None) -> Steps[R_co]:
         name, signature = f"job {self._id} of task {self._task.name}", self._task.signature
         self._was_queued |= self._is_new and self._transaction is not None and self._transaction.has_committed
-        status = yield from self._final_status(timeout_s)
+        status = yield from self._with_jobs(lambda jobs: self._final_status(jobs, timeout_s), only_reads=True)
         if not status.has_ended:
             raise Timeout(f"{name} is still {status.state}", advice="wait again, and check that a worker runs its task")
         if status.state == "dead":
@@ -100,6 +121,9 @@ class _Handle(Generic[R_co]):
 
 class JobHandle(_Handle[R_co]):
     """A job of a task. `Task.enqueue`, `Task.job` and `App.job` return it."""
+
+    def _connection(self) -> AppConnection:
+        return self._task.app.blocking()
 
     def status(self) -> JobStatus:
         """Return the present state of the job, with the error of a dead letter."""
@@ -133,6 +157,9 @@ def _unawaited(handle: _Handle[object]) -> list[str] | None:
 @twin_of(JobHandle)
 class AsyncJobHandle(_Handle[R_co]):
     """`JobHandle` for asyncio."""
+
+    def _connection(self) -> AsyncAppConnection:
+        return self._task.app.aio()
 
     async def status(self) -> JobStatus:
         return await run_async(self._task.app.aio().ask, self._call(StoredJob.status))

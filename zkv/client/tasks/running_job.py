@@ -13,7 +13,7 @@ from zkv.errors import InvalidRequest
 class RunningJob:
     """One attempt of a job: its `id`, the names of its `task` and `queue`, and its `args` and `kwargs`.
 
-    `attempt` counts from 1 to `max_attempts`.
+    `attempt` counts from 1 to `max_attempts`. `tenant` is the name of the job's tenant, or None for a shared task.
     """
 
     id: str
@@ -25,6 +25,7 @@ class RunningJob:
     kwargs: dict[str, Any]
     _due_ms: int = field(repr=False)
     _tick_ms: int | None = field(default=None, repr=False)
+    tenant: str | None = field(default=None, repr=False)
 
     @property
     def due(self) -> datetime:

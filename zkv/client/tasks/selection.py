@@ -7,19 +7,22 @@ from zkv.client.queues import wall_ms
 from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.definitions import AppTasks
+from zkv.client.tenants.context import tenant_if_set
+from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.steps import Steps
 from zkv.core.client.tasks import pauses
 from zkv.core.client.tasks.bulk import Action, change_all, states_for
-from zkv.core.client.tasks.inventory import stored_queues
+from zkv.core.client.tasks.inventory import stored_queues, with_partitions
 from zkv.core.client.tasks.listing import JobFilter, ListedJob, list_jobs
+from zkv.core.client.tenants.tenant import KnownTenants
 from zkv.errors import InvalidRequest
 
 JobProgress: TypeAlias = Callable[[int], object]
 
 
 class _Selection:
-    """The base of JobSelection and AsyncJobSelection. Raises InvalidRequest."""
+    """The base of JobSelection and AsyncJobSelection. It keeps the tenant in which it was made."""
 
     def __init__(self, app: AppTasks, task: str | None, state: str | None, queue: str | None) -> None:
         for name in task, queue:
@@ -29,10 +32,19 @@ class _Selection:
         self._chosen = JobFilter(task, state)
         self._chosen.states()
         self._queue = queue
+        self._tenant = tenant_if_set(app.name)
 
     def _queues(self) -> Steps[list[TaskRows]]:
-        names = (yield from stored_queues(self._app.name)) if self._queue is None else [self._queue]
-        return [TaskRows(self._app.name, name) for name in names]
+        """Return the queues to read. In a tenant, this also narrows the filter, and raises NoSuchTenant."""
+        app, partition = self._app.name, ""
+        if self._tenant is not None:
+            found = yield from self._tenant.read(KnownTenants())
+            self._chosen, partition = self._chosen._replace(tenant_id=found.record.id), self._tenant.partition
+        names = (yield from stored_queues(partition or app)) if self._queue is None else [self._queue]
+        queues = [TaskRows(app, name, partition) for name in names]
+        if partition:
+            return queues
+        return [part for parts in (yield from concurrently([*map(with_partitions, queues)])) for part in parts]
 
     def _change(self, action: Action, progress: JobProgress | None) -> Steps[int]:
         states_for(action, self._chosen)
@@ -43,6 +55,8 @@ class _Selection:
 
 class JobSelection(_Selection):
     """Iterates over ListedJob objects, which it reads in pages. `App.jobs` returns it.
+
+    In a tenant, it has only the jobs of that tenant. Otherwise it has the shared jobs, and those of all tenants.
 
     Each method changes the jobs in batches, and returns their number. `progress` gets the number so far.
     After an error, the earlier batches stay committed.

@@ -5,6 +5,7 @@ from functools import update_wrapper
 from math import ceil
 from typing import Any, Generic, NamedTuple, ParamSpec, Self, TypeVar, overload
 
+from zkv.client.app_connections import AppConnection, AsyncAppConnection
 from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
@@ -17,6 +18,7 @@ from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.steps import Steps
 from zkv.core.client.tasks.jobs import Enqueued
+from zkv.core.client.tasks.of_tenants.producers import TenantJobs
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import InvalidRequest
 
@@ -98,9 +100,13 @@ class TaskAttributes(Generic[P, R_co]):
             return AsyncTask(self._definition, choices)
         raise InvalidRequest(f"within needs a transaction, not {type(txn).__name__}")
 
-    def _enqueue(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Steps[Enqueued]:
+    def _enqueue(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any], connection: AppConnection | AsyncAppConnection
+    ) -> Steps[Enqueued]:
         task, choices, call = self._definition, self._choices, Call(args, kwargs, tracing.current_headers())
-        return task.jobs.enqueue(
+        tenant = task.tenant()
+        jobs = task.jobs if tenant is None else TenantJobs(task.jobs, tenant, connection.known_tenants)
+        return jobs.enqueue(
             task.signature.encode(call),
             key=task.key_of(call),
             id=choices.id,
@@ -118,8 +124,9 @@ class Task(TaskAttributes[P, R_co]):
 
         After an error with the effect "unknown", the job may exist.
         """
-        steps = self._enqueue(args, kwargs)
-        job = run(self._definition.app.blocking().started().ask, steps)
+        connection = self._definition.app.blocking()
+        steps = self._enqueue(args, kwargs, connection)
+        job = run(connection.started().ask, steps)
         return JobHandle(self._definition, job.id, is_new=job.is_new, transaction=self._choices.buffer)
 
     def job(self, id: str) -> JobHandle[R_co]:
@@ -137,8 +144,9 @@ class AsyncTask(TaskAttributes[P, R_co]):
 
     @awaited_before_commit("task", _unawaited)
     async def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncJobHandle[R_co]:
-        steps = self._enqueue(args, kwargs)
-        client = await self._definition.app.aio().started()
+        connection = self._definition.app.aio()
+        steps = self._enqueue(args, kwargs, connection)
+        client = await connection.started()
         job = await run_async(client.ask, steps)
         return AsyncJobHandle(self._definition, job.id, is_new=job.is_new, transaction=self._choices.buffer)
 

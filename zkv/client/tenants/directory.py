@@ -12,6 +12,7 @@ from zkv.client.tenants.context import TenantName, name_text
 from zkv.client.transaction import Transaction
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.steps import Steps
+from zkv.core.client.tasks.tenant_jobs import release_jobs
 from zkv.core.client.tenants import directory
 from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.client.transactions.transaction import TransactionBuffer
@@ -46,6 +47,11 @@ class _Directory(Generic[C]):
             raise InvalidRequest("a transaction cannot drop a tenant", advice="call `app.tenants.drop` after it")
         return tenant_drops.drop(Tenant(self._app, name_text(name)))
 
+    def _release_jobs(self, name: TenantName) -> Steps[bool]:
+        if self._buffer is not None:
+            raise InvalidRequest("a transaction cannot release jobs", advice="call `app.tenants.release_jobs` after it")
+        return release_jobs(Tenant(self._app, name_text(name)), self._connection.known_tenants)
+
     def _exists(self, name: TenantName) -> Steps[bool]:
         return directory.exists(Tenant(self._app, name_text(name)), self._buffer)
 
@@ -68,6 +74,10 @@ class Tenants(_Directory[AppConnection]):
         The call also frees the space of a small tenant. A worker or a MongoDB gateway frees the rest.
         """
         return run(self._connection.ask, self._drop(name))
+
+    def release_jobs(self, name: TenantName) -> bool:
+        """Let workers run the jobs and schedules of a restored copy. Return False if they do. Raises NoSuchTenant."""
+        return run(self._connection.ask, self._release_jobs(name))
 
     def exists(self, name: TenantName) -> bool:
         """Return whether a tenant has this name."""
@@ -99,6 +109,9 @@ class AsyncTenants(_Directory[AsyncAppConnection]):
     @awaited_before_commit("tenants", _unawaited)
     async def drop(self, name: TenantName) -> bool:
         return await run_async(self._connection.ask, self._drop(name))
+
+    async def release_jobs(self, name: TenantName) -> bool:
+        return await run_async(self._connection.ask, self._release_jobs(name))
 
     async def exists(self, name: TenantName) -> bool:
         return await run_async(self._connection.ask, self._exists(name))

@@ -41,11 +41,13 @@ VERSION: Final = b"version"
 WAITERS: Final = b"waiters"
 SECTIONS: Final = (DEAD, HELD, READY, TIMED)  # they have the records, and are in the order of their keys
 
-_ID: Final = rb"[0-9a-f]{24}(?:[0-9a-f]{8})?"  # the job of a task has the longer one
+_ID: Final = rb"[0-9a-f]{24}(?:[0-9a-f]{24}|[0-9a-f]{8})?"  # the job of a tenant or of a task has a longer one
+_TENANT: Final = rb"[0-9a-f]{16}"
+_TASK_ID: Final = rb"\xd9(?:\x20|\x30%b)" % _TENANT  # in msgpack, up to the part that users see
 _WAITER: Final = rb"waiter/\d+"
 _COUNTER_BYTES: Final = 20  # the longest value of a row that is bookkeeping
-_RECORD: Final = re.compile(rb"[\x91-\x9f](?:\xb8|\xd9\x20)" + _ID)  # in msgpack, it begins with the id of the job
-_TASK_RECORD: Final = re.compile(rb"[\x91-\x9f]\xd9\x20[0-9a-f]{24}([0-9a-f]{8})")
+_RECORD: Final = re.compile(rb"[\x91-\x9f](?:\xb8|%b)" % _TASK_ID + _ID)  # it begins with the id of the job
+_TASK_RECORD: Final = re.compile(rb"[\x91-\x9f]%b[0-9a-f]{24}([0-9a-f]{8})" % _TASK_ID)
 RECORD_BYTES: Final = 8_192  # more than any record has with its key
 
 
@@ -58,17 +60,17 @@ _BOOKKEEPING: Final = _after_name(CLOCK, VERSION, WAITERS, _WAITER, HELD + _ID +
 _OF_TASKS: Final = rb"[^/]+\.%b[^/]+/\." % tasks.QUEUE_PREFIX.encode()
 _TASK_BOOKKEEPING: Final = re.compile(_OF_TASKS + b"(?:%b)" % b"|".join((*tasks.BOOKKEEPING, TIMED)))
 _EXEMPT_ID: Final = tasks.EXEMPT_ID.encode()
-_EXEMPT_RECORD: Final = b"\xd9\x20" + _EXEMPT_ID  # after the first byte
+_EXEMPT_RECORD: Final = re.compile(_TASK_ID + _EXEMPT_ID)  # after the first byte
 # The body of an exempt job, and the row of a last tick.
-_OF_TICKS: Final = re.compile(
-    _OF_TASKS + BODY + _EXEMPT_ID + rb"|[0-9a-f]{4}\.[^./]+\.%b\.[0-9a-f]{8}/$" % apps.LAST_TICK
-)
+_EXEMPT_BODY: Final = _OF_TASKS + BODY + rb"(?:%b|%b%b[0-9a-f]{24}$)" % (_EXEMPT_ID, _TENANT, _EXEMPT_ID)
+_OF_TICKS: Final = re.compile(_EXEMPT_BODY + rb"|[0-9a-f]{4}\.[^./]+\.%b\.[0-9a-f]{8}/$" % apps.LAST_TICK)
 # These rows show that a key group is a queue. Each job has a body, which is the first row of its queue.
 OF_QUEUE: Final = _after_name(
     BODY + _ID,
     WAITERS,
     _WAITER,
     PAUSE,
+    tasks.TENANTS,
     tasks.CRON + rb"[0-9a-f]{8}",
     tasks.VALUE + _ID,
     tasks.CANCELLED + _ID,
@@ -85,7 +87,7 @@ def prefix_of(key: bytes) -> bytes:
 
 def pause_key_of(key: bytes) -> bytes:
     """The key of the pause of the queue of tasks that has this key, or b"" for any other key."""
-    app = apps.app_of(key)
+    app = apps.partition_of(key) or apps.app_of(key)
     is_of_tasks = app and key.startswith(apps.queues_prefix(app) + tasks.QUEUE_PREFIX.encode())
     return prefix_of(key) + PAUSE if is_of_tasks else b""
 
@@ -119,7 +121,7 @@ class QueueLayout(Layout):
 
     def precedes_deletion(self, key: bytes, value: bytes) -> bool:
         if self.is_record(key, value):
-            return value.startswith(_EXEMPT_RECORD, 1)
+            return _EXEMPT_RECORD.match(value, 1) is not None
         return _TASK_BOOKKEEPING.match(key) is not None and self.is_bookkeeping(key, value)
 
     def is_record(self, key: bytes, value: bytes) -> bool:
@@ -133,6 +135,6 @@ class QueueLayout(Layout):
         of a schedule is bookkeeping, because it can be the one that makes room (rule 92).
         """
         if self.is_record(key, value):
-            return Weight(bookkeeping=RECORD_BYTES) if value.startswith(_EXEMPT_RECORD, 1) else Weight(RECORD_BYTES)
+            return Weight(bookkeeping=RECORD_BYTES) if _EXEMPT_RECORD.match(value, 1) else Weight(RECORD_BYTES)
         size = len(key) + len(value)
         return Weight(bookkeeping=size) if self.is_bookkeeping(key, value) else Weight(size)

@@ -26,6 +26,15 @@ TAG is a hash of a task's name. An ID ends with a hash of its queue's name and t
 TAG. A body begins with the NONCE of its record, which tells apart the jobs that have had the same id.
 A DATED has a date, then a version and a place in a transaction, which order equal dates, and then the ID. No value
 refers to the version of a row.
+
+The jobs of `per_tenant` tasks are in the queues of the app's partitions, which have the same rows; see `tenants`.
+There, each ID and SUBQUEUE begins with the ID of its TENANT, which users do not see, and a TAG is that of `label_of`.
+So only `timed/` and `when/at/` mix the rows of tenants. The schedules are in the app's own queue of the same name.
+
+    cron-job/TENANT TAG  the ID of the tenant's last job of a schedule that waits for it
+    ready/TENANT/VERSION a ready job
+    when/released        an empty row that wakes the workers when the jobs of a tenant may start
+    when/tenants         in the app's own queue: the partitions can have this queue too; see `client.tasks.pauses`
 """
 
 from hashlib import blake2b
@@ -47,13 +56,18 @@ WHEN: Final = b"when/"
 LAST_DEAD: Final = WHEN + b"dead/"  # below WHEN, so that a node of release 0.6.0 accepts it in a full table
 DATES: Final = WHEN + b"at/"
 ORDER: Final = WHEN + b"order"
+RELEASED: Final = WHEN + b"released"
+TENANTS: Final = WHEN + b"tenants"
+CRON_JOB: Final = b"cron-job/"
 WINDOW: Final = b"window/"
 WORKER: Final = b"worker/"
-BOOKKEEPING: Final = (CANCEL, CANCELLED, COUNT, CRON, WAKEUP, WHEN, WINDOW, WORKER)  # a full table accepts these rows
+# A full table accepts these rows.
+BOOKKEEPING: Final = (CANCEL, CANCELLED, COUNT, CRON, CRON_JOB, WAKEUP, WHEN, WINDOW, WORKER)
 TAG_DIGITS: Final = 8
 DIGEST_BYTES: Final = 12
 _UNIQUE_DIGITS: Final = 20  # at the beginning of an ID
-SUBQUEUE_DIGITS: Final = TAG_DIGITS + 2 * DIGEST_BYTES
+SUBQUEUE_DIGITS: Final = TAG_DIGITS + 2 * DIGEST_BYTES  # without a TENANT; an ID has as many
+PER_TENANT: Final = " (per tenant)"
 NONCE_BYTES: Final = 8
 EXEMPT_ID: Final = "00000000"  # begins the ID of the one job that a schedule adds to a full table
 _TICK_MARK: Final = b"tic"
@@ -105,7 +119,8 @@ class Schedule(msgspec.Struct, frozen=True, array_like=True):
     """The schedule that all workers follow for a task. No tick up to the time of day `served_ms` gets a further job.
 
     `former` has the digests of the last schedules that were replaced. The row of the last tick also has the
-    `queue` and the ID of the last `job`.
+    `queue` and the ID of the last `job`. For a `per_tenant` task, `job` is the time of that tick until each tenant
+    has its job.
     """
 
     task: str
@@ -120,6 +135,33 @@ class Schedule(msgspec.Struct, frozen=True, array_like=True):
     def digest(self) -> str:
         """Identifies the task with this expression and time zone."""
         return digest_of(f"{self.task}\0{self.cron}\0{self.timezone}")
+
+
+class TickProgress(msgspec.Struct, frozen=True, array_like=True):
+    """A partition's row of the last tick. The tenants up to the name `last` have their jobs, or all if it is None."""
+
+    tick_ms: int
+    last: str | None
+
+
+def label_of(task: str, *, per_tenant: bool) -> str:
+    """The name from which the TAG and the schedule of a task derive. A task that changes its mode is another one."""
+    return task + PER_TENANT if per_tenant else task
+
+
+def tenant_in(name: str) -> str:
+    """The TENANT of an ID or a SUBQUEUE, or "" for those of a shared task."""
+    return name[:-SUBQUEUE_DIGITS]
+
+
+def without_tenant(name: str) -> str:
+    """An ID as users see it, or a SUBQUEUE from its TAG on."""
+    return name[-SUBQUEUE_DIGITS:]
+
+
+def tag_in(subqueue: str) -> str:
+    """The TAG of a SUBQUEUE."""
+    return subqueue[-SUBQUEUE_DIGITS:][:TAG_DIGITS]
 
 
 def digest_of(text: str) -> str:

@@ -27,12 +27,14 @@ class Dispatcher(Generic[J]):
 
     def __init__(self, sources: Sequence[Source[J]]) -> None:
         self._sources = sources
+        self._queues = [one for one in sources if one.turns is None or one.turns.first is one]
         self._running: dict[int, tuple[J, Source[J]]] = {}  # by the identity of the job
 
-    def finish(self, job: J, ending: Ending) -> None:
-        """Let the next exchange store the ending of a job. Each claimed job needs exactly one call."""
+    def finish(self, job: J, ending: Ending) -> Source[J]:
+        """Let the next exchange store the ending of a job, and return its source. Each job needs exactly one call."""
         _, source = self._running.pop(id(job))
         source.ended.append(Ended(job, ending))
+        return source
 
     @property
     def has_endings(self) -> bool:
@@ -48,12 +50,16 @@ class Dispatcher(Generic[J]):
 
         Only one exchange runs at a time. Each queue has its own batch, because a split can separate the queues.
         """
-        parts: dict[Source[J], Exchanged[J]] = {source: Exchanged([], [], []) for source in self._sources}
+        parts: dict[Source[J], Exchanged[J]] = {source: Exchanged([], [], []) for source in self._queues}
         commits: list[Steps[None]] = []
         slots = min(idle, JOBS_MAX)
-        for source, part in parts.items():
+        for source in self._queues:
+            part = parts[source]
             try:
-                plan = yield from source.plan(0 if source.is_drained else slots, part)
+                if source.turns is None:
+                    plan = yield from source.plan(0 if source.is_drained else slots, part)
+                else:
+                    plan = yield from source.turns.plan(slots, parts)
             except ZkvError as error:
                 part.errors.append((source.name, error))
                 plan = Plan([source.commit([], part)], 0)
@@ -66,6 +72,7 @@ class Dispatcher(Generic[J]):
             whole.jobs.extend(part.jobs)
             whole.lost.extend(part.lost)
             whole.errors.extend(part.errors[:1])
+        for source in self._sources:
             if source.delays_others and (whole.jobs or not idle):
                 yield from source.leave_line()
         return whole
@@ -77,10 +84,10 @@ class Dispatcher(Generic[J]):
             source.is_watched = True
         return [source.watch() for source in unwatched]
 
-    def look_again(self) -> None:
+    def look_again(self, *, in_partitions: bool = True) -> None:
         """Let the next exchanges read all queues. This is for a caller that uses no watches."""
-        for source in self._sources:
-            source.is_drained = False
+        for source in self._sources if in_partitions else self._queues:
+            source.look_again()
 
     def upkeep(self, report: Report) -> list[Steps[None]]:
         """Return the endless operations that renew leases and serve schedules."""

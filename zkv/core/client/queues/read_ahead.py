@@ -21,6 +21,7 @@ class ReadAhead:
 
     def __init__(self, around: Surroundings) -> None:
         self.rows: list[ScanRow] = []
+        self.block_rows_max = _BLOCK_ROWS_MAX
         self._around = around
         self._block_rows = 1
         self._choices = 1.0
@@ -41,7 +42,7 @@ class ReadAhead:
         if self._stale_ms > -inf:
             self._choices = max(self._choices * _CHOICES_KEPT, 1)
         page_rows = self._around.page_rows
-        self._block_rows = max(wanted, min(self._block_rows, _BLOCK_ROWS_MAX, int(page_rows / self._choices)))
+        self._block_rows = max(wanted, min(self._block_rows, self.block_rows_max, int(page_rows / self._choices)))
         self._choice = int(self._around.random() * min(self._choices, page_rows / self._block_rows))
         return (self._choice + 1) * self._block_rows
 

@@ -17,7 +17,7 @@ from zkv.core.client.scan import Scan, ScanPage, ScanRow
 from zkv.core.client.steps import Steps, Together, result_of
 from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.client.transactions.transaction import TransactionBuffer
-from zkv.core.formats import apps
+from zkv.core.formats import apps, tenants
 from zkv.core.formats.queues import (
     BODY,
     CLOCK,
@@ -33,7 +33,7 @@ from zkv.core.formats.queues import (
     prefix_of,
 )
 from zkv.core.formats.redis import is_redis_database
-from zkv.core.formats.tasks import LAST_DEAD, SUBQUEUE_DIGITS, SUBQUEUES, WHEN
+from zkv.core.formats.tasks import LAST_DEAD, SUBQUEUE_DIGITS, SUBQUEUES, WHEN, without_tenant
 from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, PutWithTtl
 from zkv.core.shard.commands import MAJORITY, Delete, Failed, Put
 from zkv.core.shardmap.partitioner import after_prefix
@@ -69,11 +69,17 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
     worker: str = ""  # it holds the job, or has held it without storing an ending
     is_counted: bool = False  # against the concurrency of the subqueue
     retry_error: str = ""  # why the last attempt has failed or was left to others, until the next claim
+    tenant: str = ""  # the name of the job's tenant
 
     @property
     def ready_ms(self) -> int | None:
         """The time of day from which the job is ready, if the record has it."""
         return int(self.note) if self.note.isdecimal() and len(self.note) <= _TIME_DIGITS_MAX else None
+
+    @property
+    def shown_id(self) -> str:
+        """The job as a log names it: by the id that users know, and by its tenant."""
+        return f"{without_tenant(self.id)} in tenant {self.tenant!r}" if self.tenant else self.id
 
     def ready_from(self, wall_ms: int) -> "Record":
         """Return the record of this job for a wait that begins at this time of day."""
@@ -85,7 +91,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
 
     def restarted(self) -> "Record":
         """Return the record of this job before any attempt."""
-        return Record(self.id, task=self.task, nonce=self.nonce, subqueue=self.subqueue)
+        return Record(self.id, task=self.task, nonce=self.nonce, subqueue=self.subqueue, tenant=self.tenant)
 
     def encode(self) -> bytes:
         """The value of the row."""
@@ -109,9 +115,12 @@ class Front(NamedTuple):
 
 
 class QueueRows:
-    """The keys of one queue, and the requests on them. `app` names the app to which it belongs, if any."""
+    """The keys of one queue, and the requests on them. `app` names the app to which it belongs, if any.
 
-    def __init__(self, table: str, name: str, *, app: str = "") -> None:
+    With a `partition` of that app, it is the queue of this name that has the jobs of the partition's tenants.
+    """
+
+    def __init__(self, table: str, name: str, *, app: str = "", partition: str = "") -> None:
         most = limits.QUEUE_NAME_CHARACTERS_MAX
         if not isinstance(name, str) or not 0 < len(name) <= most or "/" in name:
             raise InvalidRequest(f'queue name must be a str of 1 to {most} characters without "/", not {name!r}')
@@ -120,11 +129,12 @@ class QueueRows:
         self.table = table
         self.name = name
         self.app = app
+        self.partition = partition
         self._prefix = ops.key_bytes(name) + DELIMITER
         if app:
             require_app_name(app)
             assert table == apps.TABLE
-            self._prefix = apps.queue_prefix(app, ops.key_bytes(name))
+            self._prefix = apps.queue_prefix(partition or app, ops.key_bytes(name))
         self.dead, self.held, self.ready, self.timed = map(self._span, (DEAD, HELD, READY, TIMED))
         self.waiters = self._prefix + WAITERS
         self.pause_key = self._prefix + PAUSE
@@ -301,8 +311,11 @@ def name_of(key: bytes) -> bytes:
 def is_appended_job(key: bytes) -> bool:
     """Whether this is the key of a ready job that was appended: it ends with a version, not with the job's id."""
     rest = key[len(prefix_of(key)) :]
+    tenant_digits = tenants.ID_DIGITS if apps.partition_of(key) else 0
     if rest.startswith(SUBQUEUES):
-        return len(rest) == len(SUBQUEUES) + SUBQUEUE_DIGITS + len(DELIMITER) + _TIME_BYTES
+        return len(rest) == len(SUBQUEUES) + tenant_digits + SUBQUEUE_DIGITS + len(DELIMITER) + _TIME_BYTES
+    if tenant_digits:
+        return rest.startswith(READY) and len(rest) == len(READY) + tenant_digits + len(DELIMITER) + _TIME_BYTES
     return rest.startswith(READY) and len(rest) == len(READY) + _TIME_BYTES
 
 

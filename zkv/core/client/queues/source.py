@@ -3,7 +3,7 @@
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from math import inf
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, Generic, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.places import Place
@@ -40,6 +40,20 @@ class Plan(NamedTuple):
     slots: int
 
 
+Parts: TypeAlias = dict["Source[J]", Exchanged[J]]
+
+
+class Turns(Protocol[J]):
+    """Plans the exchange for several sources that have the jobs of one queue. `first` stands for all of them."""
+
+    @property
+    def first(self) -> "Source[J]":
+        """The source of the app's own queue."""
+
+    def plan(self, slots: int, parts: Parts[J]) -> Steps[Plan]:
+        """As `Source.plan`, but each source reports to its own entry of `parts`. This raises no ZkvError."""
+
+
 class Ended(NamedTuple, Generic[J]):
     """An ending that is not stored yet. If it `was_sent`, it can have taken effect without a reply."""
 
@@ -67,6 +81,7 @@ class Source(ABC, Generic[J]):
         self.is_watched = False
         self.ended: list[Ended[J]] = []
         self.on_taken: Callable[[J], None] = lambda job: None
+        self.turns: Turns[J] | None = None
         self._around = around
         self._ahead = ReadAhead(around)
         self._place = Place(rows.table, line, around.token_bytes(8))
@@ -86,6 +101,10 @@ class Source(ABC, Generic[J]):
         """Enqueue the jobs of the schedules that are due."""
         yield from ()
 
+    def look_again(self) -> None:
+        """Let the next exchanges read the queue."""
+        self.is_drained = False
+
     def close(self) -> Steps[None]:
         """Remove what the worker has in the cluster, after its last job."""
         yield from self.leave_line()
@@ -104,14 +123,20 @@ class Source(ABC, Generic[J]):
     def watch(self) -> Steps[None]:
         """Wait until the drained queue may have a job for this worker."""
         try:
-            if self._is_first or self._due_ms == inf:
-                self._is_first |= yield from wait_in_line(self._place, self._conditions, self._due_ms, self._around)
-            else:  # only the first worker wakes for a delayed job
-                self._is_first = yield from wait_in_line(self._place, (), inf, self._around)
+            yield from self._wait()
         except ZkvError:
             yield Pause(OUTAGE_PAUSE_S)  # the next look reports a lasting error
         finally:
             self.is_drained = self.is_watched = False
+
+    def _wait(self) -> Steps[bool]:
+        """Return False if the wait has ended without a change."""
+        if self._is_first or self._due_ms == inf:
+            has_changed = yield from wait_in_line(self._place, self._conditions, self._due_ms, self._around)
+        else:  # only the first worker wakes for a delayed job
+            has_changed = yield from wait_in_line(self._place, (), inf, self._around)
+        self._is_first |= has_changed
+        return has_changed
 
     def commit(self, ready: list[ScanRow], out: Exchanged[J]) -> Steps[None]:
         """Store the oldest endings, and claim the jobs of these records."""

@@ -5,7 +5,7 @@ can let a job of a subqueue start gives that subqueue a wakeup.
 """
 
 from collections.abc import Sequence
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -16,24 +16,33 @@ from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import apps, tasks
-from zkv.core.formats.queues import DELIMITER
-from zkv.core.shard.atomic_batch import Append, AtomicOperation, PutWithTtl
+from zkv.core.formats.queues import DELIMITER, READY
+from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, PutWithTtl
 from zkv.core.shard.commands import Delete, Increment, Put
 from zkv.errors import CodecError
 
 T = TypeVar("T")
-_FRONT: Final = bytes(8)  # in place of a version
+FRONT: Final = bytes(8)  # in place of a version
+
+
+class Page(NamedTuple):
+    """Some `rows`. Further ones can follow at `position`. If there are none, the `conditions` hold until there are."""
+
+    rows: Sequence[ScanRow]
+    position: bytes | None
+    conditions: Sequence[CheckRange]
 
 
 class TaskRows(QueueRows):
-    """`queue` is the name that the tasks give, without the prefix."""
+    """`queue` is the name that the tasks give, without the prefix. For `partition`, see QueueRows."""
 
-    def __init__(self, app: str, queue: str) -> None:
-        super().__init__(apps.TABLE, tasks.QUEUE_PREFIX + queue, app=app)
+    def __init__(self, app: str, queue: str, partition: str = "") -> None:
+        super().__init__(apps.TABLE, tasks.QUEUE_PREFIX + queue, app=app, partition=partition)
         self.queue = queue
         self.subqueues, self.wakeups, self.cancels = map(self._span, (tasks.SUBQUEUES, tasks.WAKEUP, tasks.CANCEL))
         self.workers, self.schedules = map(self._span, (tasks.WORKER, tasks.CRON))
         self.dates, self.order_key = self._span(tasks.DATES), self._prefix + tasks.ORDER
+        self.whole, self.tenants_key = self._span(b""), self._prefix + tasks.TENANTS
 
     def key(self, kind: bytes, name: str) -> bytes:
         """The key of a row of one of the kinds in `formats.tasks`."""
@@ -43,12 +52,26 @@ class TaskRows(QueueRows):
         """The key of the row that keeps workers from claiming this job."""
         return self.key(tasks.CANCEL, job_id + nonce.hex())
 
+    def label_of(self, task: str) -> str:
+        """The label of the task that has this name and its jobs in this queue."""
+        return tasks.label_of(task, per_tenant=bool(self.partition))
+
     def subqueue(self, subqueue: str) -> Span:
-        """The records of a subqueue. The jobs without a subqueue are the ready ones."""
-        return self._span(tasks.SUBQUEUES + subqueue.encode() + DELIMITER) if subqueue else self.ready
+        """The records of a subqueue."""
+        return self._span(tasks.SUBQUEUES + subqueue.encode() + DELIMITER)
+
+    def ready_of(self, tenant_id: str) -> Span:
+        """The ready jobs of a tenant, or with "" all of them."""
+        return self._span(READY + tenant_id.encode() + DELIMITER) if tenant_id else self.ready
+
+    def line_of(self, record: Record) -> bytes:
+        """The prefix of the records among which a job waits for a worker."""
+        if record.subqueue:
+            return self.subqueue(record.subqueue).start
+        return self.ready_of(tasks.tenant_in(record.id)).start if record.tenant else self.ready.start
 
     def subqueues_of(self, tag: str) -> Span:
-        """The records of all subqueues of a task."""
+        """The records of all subqueues of a task. In a partition, the ID of a tenant precedes the `tag`."""
         return self._span(tasks.SUBQUEUES + tag.encode())
 
     def decode(self, key: bytes, value: bytes, kind: type[T]) -> T:
@@ -75,20 +98,21 @@ class TaskRows(QueueRows):
 
     def to_end(self, record: Record) -> list[AtomicOperation]:
         assert not record.is_counted
-        return [Append(self.subqueue(record.subqueue).start, record.encode()), *self.wakeup(record.subqueue)]
+        return [Append(self.line_of(record), record.encode()), *self.wakeup(record.subqueue)]
 
     def to_front(self, record: Record) -> list[AtomicOperation]:
         """Put a job that was claimed before the waiting ones."""
-        key = self.subqueue(record.subqueue).start + _FRONT + (record.id + record.nonce.hex()).encode()
+        key = self.line_of(record) + FRONT + (record.id + record.nonce.hex()).encode()
         waiting = replace(record, is_counted=False)
         return [Put(key, waiting.encode()), *(self.uncount(record) or self.wakeup(record.subqueue))]
 
     def enqueue_in(self, transaction: TransactionBuffer, record: Record, delay_ms: int) -> None:
-        if delay_ms or not record.subqueue:
+        if delay_ms or not (record.subqueue or record.tenant):
             super().enqueue_in(transaction, record, delay_ms)
             return
-        transaction.append_unique(self.table, self.subqueue(record.subqueue).start, record.id.encode(), record.encode())
-        transaction.write(self.table, *self.wakeup(record.subqueue))
+        transaction.append_unique(self.table, self.line_of(record), record.id.encode(), record.encode())
+        for wakeup in self.wakeup(record.subqueue):
+            transaction.write(self.table, wakeup)
 
     def _beside_delayed(self, record: Record, delay_ms: int, key: bytes) -> list[PutWithTtl]:
         return [PutWithTtl(self.key(tasks.WHEN, record.id), key.removeprefix(self.timed.start), delay_ms)]
@@ -126,7 +150,7 @@ class TaskRows(QueueRows):
 
     def after_delay(self, row: ScanRow) -> list[AtomicOperation]:
         if not row[2]:
-            return [*self.wakeup(row[0][-tasks.SUBQUEUE_DIGITS :].decode(errors="replace"))]
+            return [*self.wakeup(row[0][len(self.timed_key(0)) :].decode(errors="replace"))]
         record = self.record(row)
         return self.to_front(record) if record.is_counted else self.to_end(record)
 
@@ -138,8 +162,8 @@ class TaskRows(QueueRows):
         return body[tasks.NONCE_BYTES :]
 
 
-def rows_of(table: str, name: str, app: str = "") -> QueueRows:
+def rows_of(table: str, name: str, app: str = "", partition: str = "") -> QueueRows:
     """Return the rows of a plain queue or of a queue of tasks, as the name says."""
     if app and isinstance(name, str) and name.startswith(tasks.QUEUE_PREFIX):
-        return TaskRows(app, name.removeprefix(tasks.QUEUE_PREFIX))
+        return TaskRows(app, name.removeprefix(tasks.QUEUE_PREFIX), partition)
     return QueueRows(table, name, app=app)

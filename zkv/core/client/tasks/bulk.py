@@ -51,7 +51,9 @@ def change_jobs(rows: QueueRows, action: Action, chosen: JobFilter, cursor: str 
     position, _, digits = (cursor or "").partition(".")
     first_version = int(digits[:20]) if digits.isdecimal() else 0
     states = states_for(action, chosen)
-    found, after = yield from find_records(rows, chosen.task, states, position, _BATCH_JOBS, rereads=action == "cancel")
+    found, after = yield from find_records(
+        rows, chosen.task, states, position, _BATCH_JOBS, rereads=action == "cancel", tenant_id=chosen.tenant_id
+    )
     if action == "run_now" and first_version:
         found = [one for one in found if one.row[1] < first_version]
     versions = yield from _commit(rows, action, found, wall_ms)

@@ -53,14 +53,21 @@ class ChangedLimits:
 
     def search(self, version: int) -> Steps[None]:
         """Raise `searched` to this version. A worker reads each ready record once for that."""
+        yield from self._search(self._rows.ready, self.searched, version)
+        self.searched = max(self.searched, version)
+
+    def searched_for(self, subqueue: str) -> int:
+        """The version up to which no ready job is left that belongs in this subqueue."""
+        return self.searched
+
+    def _search(self, ready: Span, searched: int, version: int) -> Steps[None]:
         rows = self._rows
-        start: bytes | None = appended_key(rows.ready.start, self.searched + 1)
-        end = appended_key(rows.ready.start, version + 1)
+        start: bytes | None = appended_key(ready.start, searched + 1)
+        end = appended_key(ready.start, version + 1)
         while start is not None and start < end:
             front = yield from rows.front(Span(start, end), self._around.page_rows)
             if (yield from self._to_subqueues([row for row in front.rows if rows.record(row).task in self._serial])):
                 start = front.position
-        self.searched = max(self.searched, version)
 
     def to_ready(self, workers: Sequence[ScanRow], woken: Sequence[str]) -> Steps[bool]:
         """Empty the subqueues of tasks without limits, and return whether they had jobs.
@@ -96,19 +103,20 @@ class ChangedLimits:
 
     def _subqueue_of(self, record: Record) -> Steps[str]:
         rows, options, data = self._rows, self._known.get(record.task), record.data
+        tenant_id, label = tasks.tenant_in(record.id), rows.label_of(record.task)
         if options is None or options.key_in is None:
-            return tasks.subqueue_of(record.task, "")
+            return tenant_id + tasks.subqueue_of(label, "")
         if data is None:
             data = rows.data_in((yield from result_of(ops.get(rows.body_key(record.id), table=rows.table))) or b"")
-        return tasks.subqueue_of(record.task, options.key_in(data))
+        return tenant_id + tasks.subqueue_of(label, options.key_in(data))
 
     def _move(self, waiting: Sequence[ScanRow], subqueues: Sequence[str]) -> Steps[bool]:
         """Move each record to its subqueue. Return False, and move none, if one of them has changed."""
         rows, moves = self._rows, list[AtomicOperation]()
         for row, subqueue in zip(waiting, subqueues, strict=True):
             record = rows.record(row)
-            place = row[0].removeprefix(rows.subqueue(record.subqueue).start)
-            key = rows.subqueue(subqueue).start + place.removesuffix(record.nonce) + record.nonce  # no other job has it
-            moves += [Delete(row[0], row[1]), Put(key, replace(record, subqueue=subqueue).encode())]
+            moved, place = replace(record, subqueue=subqueue), row[0].removeprefix(rows.line_of(record))
+            key = rows.line_of(moved) + place.removesuffix(record.nonce) + record.nonce  # no other job has it
+            moves += [Delete(row[0], row[1]), Put(key, moved.encode())]
             moves += rows.wakeup(subqueue)
         return (yield rows.batch(*moves)) is not None

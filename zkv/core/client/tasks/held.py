@@ -46,7 +46,7 @@ class TaskJob(msgspec.Struct, frozen=True, array_like=True):
     def lost(self) -> LeaseLost:
         """The error of an ending that comes too late."""
         cause = "it expired, or the job was finished"
-        return LeaseLost(f"the lease of job {self.record.id} of task {self.record.task} has ended: {cause}")
+        return LeaseLost(f"the lease of job {self.record.shown_id} of task {self.record.task} has ended: {cause}")
 
 
 def end_of_hold(rows: TaskRows, job: TaskJob) -> Delete:
@@ -67,7 +67,7 @@ def completion(
 
 def _note_of_letter(rows: TaskRows, record: Record) -> PutWithTtl:
     """Dead letters are stored by their ids, so `zkv health` needs this hint to find a new one among many."""
-    key = rows.key(tasks.LAST_DEAD, tasks.tag_of(record.task))
+    key = rows.key(tasks.LAST_DEAD, tasks.tag_of(rows.label_of(record.task)))
     return PutWithTtl(key, record.id.encode(), tasks.NEW_LETTER_MS)
 
 
@@ -95,15 +95,18 @@ class WorkerLease:
         while True:
             began_ms, pause_s = self._now_ms(), self.ttl_ms / 3_000
             try:
-                extension = ExtendTtl(self._put.key, self.ttl_ms, self.version)
-                if not self.version or (yield self._rows.batch(extension)) is None:
-                    self.version = (yield self._rows.batch(self._put))[0]
-                self._renewed_ms = began_ms
+                yield from self._renew(began_ms)
                 yield from after_renewal()
             except ZkvError as error:
                 report(self._rows.name, error)
                 pause_s = min(pause_s, OUTAGE_PAUSE_S)
             yield Pause(max(pause_s - (self._now_ms() - began_ms) / 1_000, 0))
+
+    def _renew(self, began_ms: int) -> Steps[None]:
+        extension = ExtendTtl(self._put.key, self.ttl_ms, self.version)
+        if not self.version or (yield self._rows.batch(extension)) is None:
+            self.version = (yield self._rows.batch(self._put))[0]
+        self._renewed_ms = began_ms
 
     def end(self) -> Steps[None]:
         """Delete the row."""

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from zkv.core.client import operations as ops
+from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.queues.rows import name_of
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import Scan
@@ -17,7 +18,7 @@ _PAGE_ROWS: Final = 200
 
 
 def stored_queues(app: str) -> Steps[list[str]]:
-    """Return the names of the app's queues of tasks that have rows. This is one request for each."""
+    """Return the names of the queues of tasks that an app or a partition has. This is one request for each."""
     start = prefix = apps.queues_prefix(app) + tasks.QUEUE_PREFIX.encode()
     queues: list[str] = []
     while True:
@@ -27,6 +28,20 @@ def stored_queues(app: str) -> Steps[list[str]]:
             return queues
         queues.append(names[0].removeprefix(prefix).decode(errors="replace"))
         start = after_prefix(names[0] + DELIMITER)
+
+
+def with_partitions(rows: TaskRows) -> Steps[list[TaskRows]]:
+    """Return a queue of an app, followed by those of its partitions that have the same name and any row."""
+    if (yield ops.get(rows.tenants_key, table=rows.table)) is None:
+        return [rows]
+    parts = [TaskRows(rows.app, rows.queue, partition) for partition in apps.partitions(rows.app)]
+    used = yield from concurrently([_has_rows(part) for part in parts])
+    return [rows, *[part for part, is_used in zip(parts, used, strict=True) if is_used]]
+
+
+def _has_rows(rows: TaskRows) -> Steps[bool]:
+    pages = yield from Scan(rows.table, start=rows.whole.start, end=rows.whole.end, limit=1, headers=True).pages()
+    return any(page.rows for page in pages)
 
 
 def visit_jobs(rows: TaskRows, visit: Callable[[str, bytes], None]) -> Steps[None]:
@@ -69,4 +84,6 @@ def drop_schedule(rows: TaskRows, task: str, *, has_moved: bool) -> Steps[None]:
     tag = tasks.tag_of(task)
     if not has_moved:  # first, because a later run finds only the schedule
         yield ops.delete(tasks.last_tick_key(rows.app, tag), table=rows.table)
+        for partition in apps.partitions(rows.app) if task.endswith(tasks.PER_TENANT) else ():
+            yield ops.delete(tasks.last_tick_key(partition, tag), table=rows.table)
     yield ops.delete(rows.key(tasks.CRON, tag), table=rows.table)

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import suppress
+from copy import copy
 from math import inf
 from typing import Final, NamedTuple
 
@@ -13,6 +14,7 @@ from zkv.core.client.queues.source import OUTAGE_PAUSE_S
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.steps import Pause, Steps, TimeLimited
+from zkv.core.client.tasks import pauses
 from zkv.core.client.tasks.dates import NewDates
 from zkv.core.client.tasks.held import TaskJob, completion, end_of_hold
 from zkv.core.client.tasks.inventory import stored_queues
@@ -21,7 +23,7 @@ from zkv.core.client.tasks.rates import count_late_start
 from zkv.core.client.tasks.stored_job import JobStatus, StoredJob
 from zkv.core.client.transactions.change_waits import wait_for_any
 from zkv.core.client.transactions.transaction import TransactionBuffer
-from zkv.core.formats import tasks
+from zkv.core.formats import tasks, tenants
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.commands import Delete, Put
 from zkv.errors import InvalidRequest, Timeout, Unavailable, ZkvError
@@ -38,7 +40,17 @@ class Enqueued(NamedTuple):
     is_new: bool
 
 
-def new_job(
+class Owner(NamedTuple):
+    """The `name` and the `id` of the tenant of a job. Both are empty for a shared task."""
+
+    name: str = ""
+    id: str = ""
+
+
+NO_OWNER: Final = Owner()
+
+
+def new_job(  # noqa: PLR0913 - most of them have defaults
     rows: TaskRows,
     options: TaskOptions,
     around: Surroundings,
@@ -48,27 +60,70 @@ def new_job(
     job_id: str = "",
     key: str = "",
     nonce: bytes = b"",
+    owner: Owner = NO_OWNER,
 ) -> tuple[Record, Put]:
     """Return the record of a new job, and the put of its body."""
     record = Record(
-        tasks.job_id(job_id or around.token_bytes(tasks.DIGEST_BYTES).hex(), rows.queue, options.tag),
+        owner.id + tasks.job_id(job_id or around.token_bytes(tasks.DIGEST_BYTES).hex(), rows.queue, options.tag),
         note=str(ready_ms),
         task=options.name,
         nonce=nonce or around.token_bytes(tasks.NONCE_BYTES),
-        subqueue=tasks.subqueue_of(options.name, key) if options.has_limits else "",
+        subqueue=owner.id + tasks.subqueue_of(options.label, key) if options.has_limits else "",
         data=data if len(data) <= _COPIED_BYTES_MAX else None,
+        tenant=owner.name,
     )
     return record, Put(rows.body_key(record.id), ops.value_bytes(record.nonce + data))
 
 
-class TaskJobs:
-    """The jobs of one task. Their data and results are bytes, which the caller encodes."""
+def new_tick_job(
+    transaction: TransactionBuffer,
+    rows: TaskRows,
+    options: TaskOptions,
+    around: Surroundings,
+    times_ms: tuple[int, int],
+    *,
+    is_exempt: bool,
+    owner: Owner = NO_OWNER,
+) -> str:
+    """Add the job of a schedule to a transaction, and return its ID. `times_ms` has the tick and the present time."""
+    nonce, ready_ms = tasks.tick_nonce(times_ms[0]), times_ms[1]
+    job_id = tasks.EXEMPT_ID + around.token_bytes(tasks.DIGEST_BYTES).hex() if is_exempt else ""
+    record, body = new_job(
+        rows, options, around, b"", ready_ms=ready_ms, job_id=job_id, key=options.tick_key, nonce=nonce, owner=owner
+    )
+    rows.enqueue_in(transaction, record, 0)
+    transaction.write(rows.table, body)
+    return record.id
 
-    def __init__(self, app: str, options: TaskOptions, around: Surroundings) -> None:
-        self._rows = TaskRows(app, options.queue)
+
+class TaskJobs:
+    """The jobs of one task. Their data and results are bytes, which the caller encodes.
+
+    A `per_tenant` task has its jobs in partitions. `TenantJobs` reaches them through `of_tenant`.
+    """
+
+    def __init__(self, app: str, options: TaskOptions, around: Surroundings, partition: str = "") -> None:
+        self._rows = TaskRows(app, options.queue, partition)
+        self._owner = NO_OWNER
+        self._partitions: dict[str, TaskJobs] = {}
+        self._opened_for: object = None
         self._options = options
         self._around = around
         self._dates = NewDates(self._rows, around)
+
+    def open_to_tenants(self, connection: object) -> Steps[None]:
+        """Show operators that the partitions have jobs in the task's queue. This reads once for each connection."""
+        if self._opened_for is not connection:
+            yield from pauses.open_to_tenants(self._rows)
+            self._opened_for = connection
+
+    def of_tenant(self, partition: str, owner: Owner) -> "TaskJobs":
+        """Return the jobs of one tenant. Its calls do not check the tenant row."""
+        if partition not in self._partitions:
+            self._partitions[partition] = TaskJobs(self._rows.app, self._options, self._around, partition)
+        jobs = copy(self._partitions[partition])
+        jobs._owner = owner
+        return jobs
 
     def enqueue(
         self,
@@ -95,7 +150,9 @@ class TaskJobs:
             at_ms = max(at_ms, 0)
             has_passed = yield from self._dates.has_passed(at_ms)
             ready_ms = max(at_ms, self._dates.now_ms())
-        record, body = new_job(rows, self._options, self._around, data, ready_ms=ready_ms, job_id=job_id, key=key)
+        record, body = new_job(
+            rows, self._options, self._around, data, ready_ms=ready_ms, job_id=job_id, key=key, owner=self._owner
+        )
         unused = [body.key, rows.key(tasks.VALUE, record.id)] if job_id else []
         writes: list[Put | Delete] = [body, Delete(rows.key(tasks.CANCELLED, record.id))] if job_id else [body]
         checks = [CheckVersion(one, 0) for one in unused]
@@ -108,7 +165,8 @@ class TaskJobs:
                 at_ms = None
         try:
             if transaction is not None:
-                return Enqueued(record.id, (yield from self._join(transaction, record, wait_ms, at_ms, unused, writes)))
+                is_new = yield from self._join(transaction, record, wait_ms, at_ms, unused, writes)
+                return Enqueued(record.id.removeprefix(self._owner.id), is_new)
             entry = yield from (rows.enqueue(record, wait_ms) if at_ms is None else self._dates.enqueue(record, at_ms))
         except ZkvError as error:
             raise error.with_effect("none") from None  # no job was put
@@ -150,7 +208,10 @@ class TaskJobs:
             raise
 
     def _rows_of(self, job: TaskJob) -> TaskRows:
-        return self._rows if job.queue == self._options.queue else TaskRows(self._rows.app, job.queue)
+        app, tenant = self._rows.app, job.record.tenant
+        if tenant:
+            return TaskRows(app, job.queue, tenants.partition_of(app, tenant))
+        return self._rows if job.queue == self._options.queue else TaskRows(app, job.queue)
 
     def acknowledge(self, job: TaskJob, result: bytes | None, transaction: TransactionBuffer) -> None:
         """Finish a job at the commit of a transaction, which raises LeaseLost if the worker no longer holds the job."""
@@ -164,17 +225,19 @@ class TaskJobs:
 
     def in_queue_of(self, job_id: str) -> Steps["TaskJobs"]:
         """Return the task's jobs in the queue that a job's id names. Only a former queue of the task needs requests."""
-        options, app = self._options, self._rows.app
+        options, app, partition = self._options, self._rows.app, self._rows.partition
         if tasks.job_id(job_id, options.queue, options.tag) == job_id:
             return self
-        for queue in (yield from stored_queues(app)):
+        for queue in (yield from stored_queues(partition or app)):
             if tasks.job_id(job_id, queue, options.tag) == job_id:
-                return TaskJobs(app, options._replace(queue=queue), self._around)
+                jobs = TaskJobs(app, options._replace(queue=queue), self._around, partition)
+                jobs._owner = self._owner
+                return jobs
         return self  # that queue has no rows, so the job is absent everywhere
 
     def job(self, id: str, transaction: TransactionBuffer | None = None) -> StoredJob:
         """Return the job with its own id, or with one of the caller's choice."""
-        return StoredJob(self._rows, self._options.job_id(id), transaction)
+        return StoredJob(self._rows, self._owner.id + self._options.job_id(id), transaction)
 
     def status(self, id: str) -> Steps[JobStatus]:
         """Read the state of a job."""
@@ -198,7 +261,7 @@ class TaskJobs:
                     on_found()
                 if status.has_ended or self._around.now_ms() >= end_ms:
                     return status
-                yield from self._await_end(job_id, version, end_ms)
+                yield from self._await_end(self._owner.id + job_id, version, end_ms)
             except ZkvError as error:
                 if not is_temporary(error) or self._around.now_ms() >= end_ms:
                     raise

@@ -5,7 +5,7 @@ missed, but can appear twice.
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, Literal, NamedTuple, get_args
 
@@ -19,7 +19,8 @@ from zkv.core.client.queues.rows import QueueRows, Record, Span
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import ScanRow, ScanWindow, page_request
 from zkv.core.client.steps import Steps, result_of
-from zkv.core.formats import tasks
+from zkv.core.client.transactions.reads import read_rows
+from zkv.core.formats import tasks, tenants
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import InvalidRequest
 
@@ -30,10 +31,14 @@ _CURSOR: Final = re.compile(r"([0-9])-((?:[0-9a-f]{2}){0,1024})")  # a section, 
 
 
 class JobFilter(NamedTuple):
-    """Selects the jobs with the name of a `task` and a `state`. None stands for any."""
+    """Selects the jobs with the name of a `task` and a `state`. None stands for any.
+
+    In a partition, a `tenant_id` selects the jobs of one tenant.
+    """
 
     task: str | None = None
     state: str | None = None
+    tenant_id: str = ""
 
     def states(self) -> Sequence[ListedState]:
         """Return the selected states. Raises InvalidRequest for an unknown one."""
@@ -58,6 +63,21 @@ class ListedJob(NamedTuple):
     error: str
     arguments: dict[str, Any] | None
 
+    @property
+    def tenant(self) -> str | None:
+        """The name of the job's tenant, or None for the job of a shared task."""
+        return None
+
+
+class _ListedJobOfTenant(ListedJob):
+    """The name is no further field, because programs unpack the tuple."""
+
+    _tenant: str
+
+    @property
+    def tenant(self) -> str:
+        return self._tenant
+
 
 class JobPage(NamedTuple):
     """Further `jobs` can follow unless the `cursor` is None, even if this page is empty."""
@@ -80,7 +100,9 @@ class _Call(msgspec.Struct):
 
 def list_jobs(rows: TaskRows, chosen: JobFilter, cursor: str | None = None, limit: int = 100) -> Steps[JobPage]:
     """Read one page of up to `limit` jobs with their arguments."""
-    found, cursor = yield from find_records(rows, chosen.task, chosen.states(), cursor, limit)
+    found, cursor = yield from find_records(
+        rows, chosen.task, chosen.states(), cursor, limit, tenant_id=chosen.tenant_id
+    )
     jobs = yield from concurrently([_listed(rows, one) for one in found])
     return JobPage([job for job in jobs if job is not None], cursor)
 
@@ -93,6 +115,7 @@ def find_records(
     limit: int,
     *,
     rereads: bool = False,
+    tenant_id: str = "",
 ) -> Steps[tuple[list[Found], str | None]]:
     """Return up to `limit` records, and the cursor for further ones. Of a plain queue, this finds only dead letters.
 
@@ -100,12 +123,12 @@ def find_records(
     loses its limits, or becomes known.
     """
     assert limit > 0
-    sections = yield from _sections(rows, task)
+    sections = yield from _sections(rows, task, tenant_id)
     if rereads:
-        sections.append((rows.ready, ["queued"]))
+        sections.append((_of_tenant(rows.ready, tenant_id), ["queued"]))
     place, position = _decode_cursor(cursor)
     found: list[Found] = []
-    tag = b"" if task is None else tasks.tag_of(task).encode()
+    tag = _tag_of(rows, task).encode()
     scans, rows_max = 0, min(limit, limits.SCAN_PAGE_ROWS_MAX)
     while place < len(sections) and len(found) < limit and scans < _SCANS_MAX:
         span, possible = sections[place]
@@ -116,32 +139,55 @@ def find_records(
             page = yield from result_of(page_request(rows.table, window))
             if page.position is not None:  # a further scan is needed only if few rows match
                 rows_max = limits.SCAN_PAGE_ROWS_MAX
-            found += [one for one in (yield from _jobs_in(rows, page.rows, task, possible)) if one.state in states]
+            jobs = yield from _jobs_in(rows, page.rows, JobFilter(task, None, tenant_id), possible)
+            found += [one for one in jobs if one.state in states]
             after = found[limit].row[0] if len(found) > limit else page.position
         place, position = (place + 1, b"") if after is None else (place, after)
     return found[:limit], f"{place}-{position.hex()}" if place < len(sections) else None
 
 
-def _sections(rows: QueueRows, task: str | None) -> Steps[list[tuple[Span, Sequence[ListedState]]]]:
+def tenants_of(records: Iterable[Record]) -> dict[str, str]:
+    """The names of the tenants of these jobs, by their IDs."""
+    return {tasks.tenant_in(record.id): record.tenant for record in records}
+
+
+def present_tenants(rows: QueueRows, names: Mapping[str, str]) -> Steps[dict[str, tenants.Record]]:
+    """Read the rows of some tenants of a partition, and return those that still have the given IDs."""
+    prefix = tenants.rows_prefix(rows.partition)
+    found = yield from read_rows(rows.table, [prefix + name.encode() for name in names.values()])
+    records = [tenants.decode_record(row.value) for row in found if row.value is not None]
+    return {record.id: record for record in records if record.id in names}
+
+
+def _tag_of(rows: QueueRows, task: str | None) -> str:
+    return "" if task is None else tasks.tag_of(tasks.label_of(task, per_tenant=bool(rows.partition)))
+
+
+def _of_tenant(span: Span, tenant_id: str) -> Span:
+    start = span.start + tenant_id.encode()
+    return Span(start, after_prefix(start))
+
+
+def _sections(rows: QueueRows, task: str | None, tenant_id: str) -> Steps[list[tuple[Span, Sequence[ListedState]]]]:
     """Return the spans with records, each with the states that its jobs can have."""
     if not isinstance(rows, TaskRows):
         return [(rows.dead, ["dead"])]
     first_later = rows.timed_key((yield from rows.read_now_ms()) + 1)
-    subqueues = rows.key(tasks.SUBQUEUES, "" if task is None else tasks.tag_of(task))
+    subqueues = rows.key(tasks.SUBQUEUES, "" if rows.partition and not tenant_id else tenant_id + _tag_of(rows, task))
     return [
-        (rows.held, ["running", "queued"]),
+        (_of_tenant(rows.held, tenant_id), ["running", "queued"]),
         (Span(first_later, rows.timed.end), ["delayed", "retrying"]),
         (Span(rows.timed.start, first_later), ["queued"]),
-        (rows.ready, ["queued"]),
+        (_of_tenant(rows.ready, tenant_id), ["queued"]),
         (Span(subqueues, after_prefix(subqueues)), ["queued"]),
-        (rows.dead, ["dead"]),
+        (_of_tenant(rows.dead, tenant_id), ["dead"]),
     ]
 
 
 def _jobs_in(
-    rows: QueueRows, page: Sequence[ScanRow], task: str | None, possible: Sequence[ListedState]
+    rows: QueueRows, page: Sequence[ScanRow], chosen: JobFilter, possible: Sequence[ListedState]
 ) -> Steps[list[Found]]:
-    """Return the task's jobs among the rows of one section, without the cancelled ones."""
+    """Return the task's jobs among the rows of one section, without cancelled ones and those of dropped tenants."""
     leased = (yield from rows.leased(page)) if "running" in possible else set()
     found = []
     for row in filter(rows.has_job, page):
@@ -150,8 +196,11 @@ def _jobs_in(
             state = "queued"
         elif state == "delayed" and record.attempts:
             state = "retrying"
-        if task in (None, record.task):
+        if chosen.task in (None, record.task) and record.id.startswith(chosen.tenant_id):
             found.append(Found(row, record, state))
+    if rows.partition:
+        present = yield from present_tenants(rows, tenants_of([one.record for one in found]))
+        found = [one for one in found if tasks.tenant_in(one.record.id) in present]
     if not found or "dead" in possible:
         return found
     assert isinstance(rows, TaskRows)
@@ -174,7 +223,12 @@ def _listed(rows: TaskRows, found: Found) -> Steps[ListedJob | None]:
             arguments = msgspec.json.decode(data or b"{}", type=_Call).args
     due_at = None if state in ("running", "dead") or record.ready_ms is None else record.ready_ms / 1_000
     error = record.note if state == "dead" else record.retry_error
-    return ListedJob(record.id, record.task, rows.queue, state, record.attempts, due_at, error, arguments)
+    job = ListedJob(record.id, record.task, rows.queue, state, record.attempts, due_at, error, arguments)
+    if not record.tenant:
+        return job
+    of_tenant = _ListedJobOfTenant(*job._replace(id=tasks.without_tenant(record.id)))
+    of_tenant._tenant = record.tenant
+    return of_tenant
 
 
 def _decode_cursor(cursor: str | None) -> tuple[int, bytes]:

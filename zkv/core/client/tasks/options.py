@@ -39,6 +39,12 @@ class TaskOptions(NamedTuple):
     tick_key: str = ""  # the key of the jobs of its schedule
     key_in: Callable[[bytes], str] | None = None  # finds the key in the data of a job that was queued without limits
     skip_if_unfinished: bool = False
+    per_tenant: bool = False
+
+    @property
+    def label(self) -> str:
+        """The name of the task with its mode."""
+        return tasks.label_of(self.name, per_tenant=self.per_tenant)
 
     @property
     def has_limits(self) -> bool:
@@ -69,6 +75,7 @@ def task_options(  # noqa: PLR0913 - they are the options of the decorator
     timezone: str = "UTC",
     skip_if_unfinished: bool = False,
     result_ttl_s: Duration = 86_400,
+    per_tenant: bool = False,
 ) -> TaskOptions:
     """Check the options of a task. Raises InvalidRequest."""
     _require_text(name, "the name of a task")
@@ -81,13 +88,15 @@ def task_options(  # noqa: PLR0913 - they are the options of the decorator
         raise InvalidRequest("key has no effect without a limit", advice="add concurrency or rate")
     if not (result_ttl_ms := delay_ms(result_ttl_s, "result_ttl_s")):
         raise InvalidRequest("result_ttl_s must be above 0")
-    if type(skip_if_unfinished) is not bool:
-        raise InvalidRequest(f"skip_if_unfinished must be True or False, not {skip_if_unfinished!r}")
+    for option, value in ("skip_if_unfinished", skip_if_unfinished), ("per_tenant", per_tenant):
+        if type(value) is not bool:
+            raise InvalidRequest(f"{option} must be True or False, not {value!r}")
     if skip_if_unfinished and cron is None:
         raise InvalidRequest("skip_if_unfinished has no effect without cron")
-    policy, schedule = policy_of(LEASE_S, max_attempts, backoff_s), _schedule(name, cron, timezone)
-    options = TaskOptions(name, tasks.tag_of(name), queue, policy, concurrency, _rate(rate), schedule, result_ttl_ms)
-    return options._replace(skip_if_unfinished=skip_if_unfinished)
+    label = tasks.label_of(name, per_tenant=per_tenant)
+    policy, schedule = policy_of(LEASE_S, max_attempts, backoff_s), _schedule(label, cron, timezone)
+    options = TaskOptions(name, tasks.tag_of(label), queue, policy, concurrency, _rate(rate), schedule, result_ttl_ms)
+    return options._replace(skip_if_unfinished=skip_if_unfinished, per_tenant=per_tenant)
 
 
 def _rate(rate: str | None) -> Rate | None:

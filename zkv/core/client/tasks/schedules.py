@@ -16,12 +16,13 @@ from zkv.core.client.steps import Pause, Steps
 from zkv.core.client.tasks.cluster_time import ClusterTime
 from zkv.core.client.tasks.cron import last_tick_ms, next_tick_ms
 from zkv.core.client.tasks.inventory import drop_schedule, stored_schedules
-from zkv.core.client.tasks.jobs import new_job
+from zkv.core.client.tasks.jobs import new_tick_job
+from zkv.core.client.tasks.of_tenants.ticks import Tick
 from zkv.core.client.tasks.options import TaskOptions
 from zkv.core.client.tasks.stored_job import StoredJob
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import tasks
-from zkv.core.shard.commands import Put
+from zkv.core.shard.commands import Put, PutIf
 from zkv.errors import Conflict, OutOfDiskSpace, QuotaExceeded, Unavailable, ZkvError
 
 _PAUSE_MS_MAX: Final = 30_000  # a worker notices within this time that a schedule or a clock has changed
@@ -41,7 +42,10 @@ class Schedules:
 
     def __init__(self, rows: TaskRows, known: Sequence[TaskOptions], around: Surroundings, time: ClusterTime) -> None:
         self._own = [(one, one.schedule) for one in known if one.schedule is not None and one.queue == rows.queue]
-        self._unscheduled = {one.name: one for one in known if one.schedule is None or one.queue != rows.queue}
+        self._unscheduled = {one.label: one for one in known if one.schedule is None or one.queue != rows.queue}
+        if self._unscheduled or any(one.per_tenant for one in known):  # a task can have had the other mode
+            others = [one._replace(per_tenant=not one.per_tenant, schedule=None) for one in known]
+            self._unscheduled = {one.label: one for one in others} | self._unscheduled
         self._rows = rows
         self._around = around
         self._time = time
@@ -91,6 +95,8 @@ class Schedules:
             stored, last = self._decode(key, found[key]), self._decode(last_key, found[last_key])
             if last is None or last.served_ms > now_ms + _AHEAD_MS_MAX:
                 last = _NO_TICK
+            if options.per_tenant and last.job and (yield from self._serve_tenants(options, last, transaction)):
+                continue
             if stored is None or stored.served_ms > now_ms + _AHEAD_MS_MAX:
                 new = replace(stored or own, served_ms=last.served_ms if last.digest == own.digest else now_ms)
             elif stored.digest != own.digest:
@@ -102,7 +108,8 @@ class Schedules:
                 return next_ms
             else:
                 new, queue, job = replace(stored, served_ms=now_ms), last.queue, last.job
-                if not ((options.skip_if_unfinished or is_full) and (yield from self._is_unfinished(last))):
+                waits = (options.skip_if_unfinished or is_full) and not options.per_tenant
+                if not (waits and (yield from self._is_unfinished(last))):
                     tick_ms = last_tick_ms(own.cron, own.timezone, int(next_ms), now_ms)
                     queue, job = rows.queue, self._enqueue(transaction, options, tick_ms, now_ms, is_exempt=is_full)
                 elif not options.skip_if_unfinished:
@@ -115,14 +122,26 @@ class Schedules:
     def _enqueue(
         self, transaction: TransactionBuffer, options: TaskOptions, tick_ms: int, now_ms: int, *, is_exempt: bool
     ) -> str:
-        rows, around, nonce = self._rows, self._around, tasks.tick_nonce(tick_ms)
-        job_id = tasks.EXEMPT_ID + around.token_bytes(tasks.DIGEST_BYTES).hex() if is_exempt else ""
-        record, body = new_job(
-            rows, options, around, b"", ready_ms=now_ms, job_id=job_id, key=options.tick_key, nonce=nonce
-        )
-        rows.enqueue_in(transaction, record, 0)
-        transaction.write(rows.table, body)
-        return record.id
+        """Return the `job` for the row of the last tick."""
+        if options.per_tenant:
+            return str(tick_ms)
+        return new_tick_job(transaction, self._rows, options, self._around, (tick_ms, now_ms), is_exempt=is_exempt)
+
+    def _serve_tenants(self, options: TaskOptions, last: tasks.Schedule, read_by: TransactionBuffer) -> Steps[bool]:
+        """Give each tenant the job of the `last` tick, and note that in its row.
+
+        Return False if a partition has failed, and the next tick is due. That one then takes the place of this one.
+        """
+        rows, key = self._rows, tasks.last_tick_key(self._rows.app, options.tag)
+        try:
+            tick = Tick(rows.app, options, self._around, int(last.job), self._time.now_ms() + _AHEAD_MS_MAX)
+            yield from tick.serve_all()
+        except ZkvError:
+            if _next_ms(last, last) > self._time.now_ms():
+                raise
+            return False
+        yield rows.batch(PutIf(key, msgspec.msgpack.encode(replace(last, job="")), read_by.version(rows.table, key)))
+        return True
 
     def _is_unfinished(self, last: tasks.Schedule) -> Steps[bool]:
         if not last.job:

@@ -23,7 +23,7 @@ from zkv.core.formats import tasks
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.commands import Delete, Put
 
-_WAKEUPS_AT_A_TIME: Final = 64
+WAKEUPS_AT_A_TIME: Final = 64
 
 
 class Visit(NamedTuple):
@@ -70,7 +70,7 @@ class Subqueues:
         start: bytes | None = first
         while start is not None and not self.pending:
             front = yield from self._rows.front(
-                Span(start, wakeups.end), min(_WAKEUPS_AT_A_TIME, self._around.page_rows)
+                Span(start, wakeups.end), min(WAKEUPS_AT_A_TIME, self._around.page_rows)
             )
             conditions.append(front.condition)
             subqueues = [key[len(wakeups.start) :].decode(errors="replace") for key, _, _ in front.rows]
@@ -90,7 +90,7 @@ class Subqueues:
         return min([max(one, position) for one in prefixes if one >= position[: len(one)]], default=None)
 
     def _note_version(self, subqueue: str, version: int) -> None:
-        options = self._by_tag.get(subqueue[: tasks.TAG_DIGITS])
+        options = self._by_tag.get(tasks.tag_in(subqueue))
         if options is not None and options.concurrency == 1:
             self._newest = max(self._newest, version)
 
@@ -108,7 +108,7 @@ class Subqueues:
 
         The records are read last. So a job that arrives or returns later changes a version that the plan requires.
         """
-        rows, options = self._rows, self._by_tag[subqueue[: tasks.TAG_DIGITS]]
+        rows, options = self._rows, self._by_tag[tasks.tag_in(subqueue)]
         wakeup_key, count_key, window_key = keys = [
             rows.key(one, subqueue) for one in (tasks.WAKEUP, tasks.COUNT, tasks.WINDOW)
         ]
@@ -132,7 +132,7 @@ class Subqueues:
         front = yield from rows.front(rows.subqueue(subqueue), slots + 1)
         waiting = front.rows[:slots]
         if options.concurrency == 1 and waiting:
-            are_new = [version > self._changes.searched for _, version, _ in front.rows]
+            are_new = [version > self._changes.searched_for(subqueue) for _, version, _ in front.rows]
             self._needs_search |= len(are_new) == 1 or any(are_new)
             if are_new[0]:
                 self._note_version(subqueue, waiting[0][1])

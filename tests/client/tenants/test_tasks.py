@@ -1,0 +1,105 @@
+"""`@app.task(per_tenant=True)` as an app uses it."""
+
+import asyncio
+from collections.abc import Iterator
+
+import pytest
+
+import zkv
+from zkv.testing import run_jobs, run_jobs_async
+
+
+def test_a_job_and_its_hooks_run_in_the_tenant_that_queued_it(app: zkv.App) -> None:
+    notes, hooked = app.collection("notes", per_tenant=True), []
+
+    @app.around_job
+    def hook(job: zkv.RunningJob) -> Iterator[None]:
+        hooked.append((job.tenant, job.id, job.tenant and notes.count_documents({})))
+        yield
+
+    @app.task(per_tenant=True)
+    def note(txn: zkv.Transaction, text: str) -> int:
+        notes.within(txn).insert_one({"text": text})
+        return len(text)
+
+    @app.task(final=zkv.InvalidRequest)
+    def shared() -> None:
+        notes.count_documents({})
+
+    with pytest.raises(zkv.InvalidRequest, match="task note of app billing is per_tenant"):
+        note.enqueue("x")
+    with app.tenant("nobody"), pytest.raises(zkv.NoSuchTenant):
+        note.enqueue("x")
+    with app.tenant("a"):
+        job, other = app.transact(lambda txn: note.within(txn).enqueue("of a")), shared.enqueue()
+    with app.tenant("b"):
+        assert run_jobs(app, raises=False) == 2
+        assert (job.result(timeout_s=0), app.job(job.id).status().state, notes.count_documents({})) == (4, "absent", 0)
+    assert "no tenant is set" in other.status().error
+    assert set(hooked) == {("a", job.id, 0), (None, other.id, None)}
+    with app.tenant("a"):
+        assert (app.job(job.id).result(timeout_s=0), notes.count_documents({})) == (4, 1)
+
+
+def test_a_job_stores_nothing_after_its_tenant_was_replaced(app: zkv.App, caplog: pytest.LogCaptureFixture) -> None:
+    shared = app.collection("shared")
+
+    @app.task(per_tenant=True)
+    def late(txn: zkv.Transaction) -> int:
+        shared.within(txn).insert_one({})
+        app.tenants.drop("a")
+        app.tenants.create("a")
+        return 1
+
+    with app.tenant("a"):
+        job = late.using(id="once").enqueue()
+    with pytest.raises(zkv.NoSuchTenant):
+        run_jobs(app)
+    assert f"job {job.id} in tenant 'a' of task late has failed" in caplog.text
+    assert (shared.count_documents({}), list(app.jobs()), run_jobs(app)) == (0, [], 0)
+    for call in job.status, job.cancel, job.result:
+        with pytest.raises(zkv.NoSuchTenant):
+            call()
+    with app.tenant("a"):
+        assert late.using(id="once").enqueue().is_new
+
+
+def test_a_selection_has_the_jobs_of_its_tenant_or_all(app: zkv.App) -> None:
+    mail, shared = app.task(name="mail", per_tenant=True)(lambda: None), app.task(name="shared")(lambda: None)
+    ids = {None: shared.enqueue().id}
+    for name in "ab":
+        with app.tenant(name):
+            ids[name], own = mail.using(delay_s=60).enqueue().id, app.jobs()
+    assert {job.tenant: job.id for job in app.jobs()} == ids
+    assert sorted(job.tenant for job in app.jobs(task="mail", state="delayed")) == ["a", "b"]
+    assert ([job.tenant for job in own], own.cancel(), app.jobs().run_now()) == (["b"], 1, 1)
+    app.pause("default")
+    assert (run_jobs(app), app.paused_queues()) == (0, ["default"])
+    app.resume("default")
+    assert run_jobs(app) == 2
+    with app.tenant("nobody"), pytest.raises(zkv.NoSuchTenant):
+        list(app.jobs())
+
+
+def test_asyncio(app: zkv.App) -> None:
+    aio = app.aio
+    notes = aio.collection("notes", per_tenant=True)
+
+    @aio.task(per_tenant=True)
+    async def note(txn: zkv.AsyncTransaction, further: int) -> str | None:
+        await notes.within(txn).insert_one({})
+        if further:
+            await note.within(txn).enqueue(further - 1)
+        return zkv.current_job().tenant
+
+    async def main() -> None:
+        with aio.tenant("a"):
+            job, cancelled = await note.enqueue(2), await note.enqueue(0)
+            assert [one.tenant async for one in aio.jobs()] == ["a", "a"]
+        assert (await cancelled.cancel(), await run_jobs_async(aio), await job.result()) == (True, 3, "a")
+        assert not await aio.tenants.release_jobs("a")
+        with aio.tenant("a"):
+            assert await notes.count_documents({}) == 3
+        await aio.client.close()
+
+    asyncio.run(main())

@@ -4,7 +4,7 @@ import inspect
 import os
 import socket
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,7 +20,7 @@ from zkv.client.tasks import tracing
 from zkv.client.tasks.definitions import AppTasks, TaskDefinition
 from zkv.client.tasks.running_job import RUNNING, RunningJob
 from zkv.client.tasks.signature import Call, WouldDrop
-from zkv.client.tenants.context import Using, has_blocks
+from zkv.client.tenants.context import only
 from zkv.client.transaction import Transaction
 from zkv.core.client.queues.endings import Ending, Way, ending_of
 from zkv.core.client.queues.source import Source
@@ -38,7 +38,6 @@ from zkv.worker.settings import Settings
 
 _CONCURRENCY: Final = 10
 _CLIENT_CODE: Final = str(Path(inspect.getfile(AsyncClient)).parent) + os.sep
-_NO_BLOCK: Final = nullcontext()
 _DECODER: Final = msgspec.msgpack.Decoder(TaskJob)
 
 
@@ -178,7 +177,7 @@ class _TaskAttempt(Attempt):
 
     def _in_tenant(self) -> AbstractContextManager[None]:
         """A shared task has no tenant, even if `run_jobs` runs it inside a block."""
-        return Using(self._task.app.name, self._tenant) if self._tenant or has_blocks() else _NO_BLOCK
+        return only(self._tenant)
 
     @contextmanager
     def _in_hooks(self) -> Iterator[Call]:

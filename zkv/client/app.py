@@ -287,7 +287,14 @@ class App:
         """Call `run(txn)` and commit, as `Client.transact` does. The app's handles join it by `within(txn)`."""
         return self._connection.started().transact(run, timeout_s=timeout_s)
 
-    def migrate(self, *, check: bool = False, prune: bool = False, progress: Progress | None = None) -> MigrationReport:
+    def migrate(
+        self,
+        *,
+        check: bool = False,
+        prune: bool = False,
+        progress: Progress | None = None,
+        tenant: "TenantName | None" = None,
+    ) -> MigrationReport:
         """Make the documents and indexes match the code, and drop the cached results, as `zkv migrate` does.
 
         Raises NotPossible at the end if a document or index could not be changed. See docs/guides/changing-an-app.md.
@@ -295,14 +302,17 @@ class App:
         - `check`: change nothing, and only report what differs, also about waiting jobs.
         - `prune`: also drop the indexes and schedules that the code does not declare.
         - `progress` is called with the name of a collection, the number of its documents read so far, and their total.
+          With the name `"$tenants"`, the numbers count tenants.
+        - `tenant`: migrate only this tenant, and no shared collection. Raises NoSuchTenant.
         """
-        return require_complete(self._migrate(progress, check=check, prune=prune))
+        return require_complete(self._migrate(progress, check=check, prune=prune, tenant=tenant))
 
-    def _migrate(self, progress: Progress | None, *, check: bool, prune: bool) -> MigrationReport:
+    def _migrate(
+        self, progress: Progress | None, *, check: bool, prune: bool, tenant: "TenantName | None" = None
+    ) -> MigrationReport:
         from zkv.client.documents import run
         from zkv.client.migrations.run import migrate
 
         store = self._connection.started().documents(self._name)._scope.store()
-        return run(
-            self._connection.ask, migrate(store, self._declared, self._tasks, progress, check=check, prune=prune)
-        )
+        steps = migrate(store, self._declared, self._tasks, progress, check=check, prune=prune, tenant=tenant)
+        return run(self._connection.ask, steps)

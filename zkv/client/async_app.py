@@ -237,11 +237,16 @@ class AsyncApp:
         return await client.transact(run, timeout_s=timeout_s)
 
     async def migrate(
-        self, *, check: bool = False, prune: bool = False, progress: Progress | None = None
+        self,
+        *,
+        check: bool = False,
+        prune: bool = False,
+        progress: Progress | None = None,
+        tenant: "TenantName | None" = None,
     ) -> MigrationReport:
         from zkv.client.async_documents import run
         from zkv.client.migrations.run import migrate
 
         store = (await self._connection.started()).documents(self._name)._scope.store()
-        steps = migrate(store, self._declared, self._tasks, progress, check=check, prune=prune)
+        steps = migrate(store, self._declared, self._tasks, progress, check=check, prune=prune, tenant=tenant)
         return require_complete(await run(self._connection.ask, steps))

@@ -8,9 +8,9 @@ import zkv
 from tests.documents.store.shop import Shop
 from zkv.client.declared_models import DeclaredModels
 from zkv.client.documents import Scope, _run
+from zkv.client.migrations.collections import CollectionRun
 from zkv.client.migrations.declarations import DeclaredCollection
 from zkv.client.migrations.report import MigrationReport
-from zkv.client.migrations.run import _CollectionRun
 
 
 def database(shop: Shop) -> zkv.Database:
@@ -26,8 +26,8 @@ def database(shop: Shop) -> zkv.Database:
 def migrate(*handles: Any) -> None:
     """Migrate the documents of a collection for the models of these handles."""
     scope, models = handles[0]._scope, [one._declared for one in handles]
-    declared = DeclaredCollection(models=models, migrations=[])
-    run = _CollectionRun(scope.client_store(), models[0].namespace, declared, MigrationReport(False))
+    declared = DeclaredCollection(models, [], [one.indexes for one in models])
+    run = CollectionRun(scope.client_store(), models[0].namespace, declared, MigrationReport(False))
     _run(scope, run.text_marks())
     _run(scope, run.documents(lambda *_: None))
 

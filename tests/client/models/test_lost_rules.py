@@ -11,10 +11,10 @@ from tests.client.models.memory_database import database
 from tests.documents.store.shop import USERS, Shop
 from zkv import Index
 from zkv.client.documents import _run
+from zkv.client.migrations.collections import CollectionRun
 from zkv.client.migrations.declarations import DeclaredCollection
 from zkv.client.migrations.functions import migration_of
 from zkv.client.migrations.report import MigrationReport
-from zkv.client.migrations.run import _CollectionRun
 
 EMAIL = str(UUID(int=7))
 ENGLISH = {"locale": "en", "strength": 2}
@@ -50,8 +50,11 @@ def release(shop: Shop, model: Any, *indexes: Index) -> Any:
 
 
 def migrate(users: Any, *migrations: Any, check: bool = False, prune: bool = False) -> MigrationReport:
-    report, declared = MigrationReport(check), DeclaredCollection([users._declared], list(migrations))
-    run = _CollectionRun(users._scope.client_store(), USERS, declared, report)
+    report, declared = (
+        MigrationReport(check),
+        DeclaredCollection([users._declared], list(migrations), [users._declared.indexes]),
+    )
+    run = CollectionRun(users._scope.client_store(), USERS, declared, report)
     _run(users._scope, run.documents(lambda *_: None, prune=prune))
     _run(users._scope, run.indexes(prune=prune))
     return report

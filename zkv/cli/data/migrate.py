@@ -15,7 +15,7 @@ from zkv.cli.render import note, print_json
 from zkv.client.app import App
 from zkv.client.async_app import AsyncApp
 from zkv.client.lazy import addresses_of
-from zkv.client.migrations.report import MigrationReport
+from zkv.client.migrations.report import TENANTS, MigrationReport
 from zkv.client.socket_loop import target_of
 from zkv.errors import InvalidRequest
 
@@ -28,13 +28,15 @@ def migrate(
     *,
     check: Annotated[bool, typer.Option("--check", help="Change nothing, and list what differs.")] = False,
     prune: Annotated[bool, typer.Option("--prune", help="Also drop undeclared indexes and schedules.")] = False,
+    tenant: Annotated[str | None, typer.Option(metavar="NAME", help="Migrate only this tenant.")] = None,
     address: o.AddressOption = o.ADDRESS,
     as_json: o.JsonOption = False,
 ) -> None:
     """Make the documents and indexes of an app match its code, while the app runs.
 
     The command runs the migrations, stores documents in their model's form, drops the app's cached results, and builds
-    or replaces indexes. It can be killed and run again. Exit code: 1 if a step is pending or a problem is left.
+    or replaces indexes, also in each tenant. It can be killed and run again. Exit code: 1 if a step is pending or a
+    problem is left.
 
     Example: zkv migrate shop --check
     """
@@ -49,13 +51,17 @@ def migrate(
             what = f"--address does not apply, because the code of app {app.name} names another address"
             raise InvalidRequest(what, advice="remove one of the two")
         with closing(app.client):
-            report = app._migrate(_ProgressLines().show, check=check, prune=prune)
+            report = app._migrate(_ProgressLines().show, check=check, prune=prune, tenant=tenant)
     if as_json:
-        print_json({"passed": report.passed, **asdict(report)})
+        print_json({"passed": report.passed, **asdict(report, dict_factory=_without_empty_tenants)})
     else:
         _print(report)
     if not report.passed:
         raise typer.Exit(o.FAILED)
+
+
+def _without_empty_tenants(fields: list[tuple[str, object]]) -> dict[str, object]:
+    return {name: value for name, value in fields if value or name != "tenants"}
 
 
 class _ProgressLines:
@@ -67,7 +73,8 @@ class _ProgressLines:
     def show(self, collection: str, read: int, total: int) -> None:
         if time.monotonic() >= self._next_s and read < total:
             self._next_s = time.monotonic() + _PROGRESS_S
-            note(f"{collection}: {read:,} of {total:,} documents")
+            counted = f"{read:,} of {total:,}"
+            note(f"{counted} tenants" if collection == TENANTS else f"{collection}: {counted} documents")
 
 
 def _print(report: MigrationReport) -> None:
@@ -78,7 +85,8 @@ def _print(report: MigrationReport) -> None:
         for finding in findings:
             print(f"{label}: {finding}")
     verdict = "passed" if report.passed else "failed"
-    print(f"{verdict}; steps {steps}: {len(report.steps)}; problems: {len(report.problems)}")
+    tenants = f"; tenants: {report.tenants:,}" if report.tenants else ""
+    print(f"{verdict}; steps {steps}: {len(report.steps)}; problems: {len(report.problems)}{tenants}")
 
 
 def _load(target: str) -> App:

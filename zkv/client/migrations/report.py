@@ -8,6 +8,7 @@ from typing import Final, TypeAlias
 from zkv.errors import NotPossible
 
 Progress: TypeAlias = Callable[[str, int, int], object]
+TENANTS: Final = "$tenants"  # `Progress` gets it in place of a collection, which cannot have this name
 _EXAMPLES_MAX: Final = 5
 
 
@@ -19,6 +20,7 @@ class MigrationFinding:
       "weakened" is a problem or a warning about a unique rule or a search. "task" is a task that cannot be used.
     - `subject`: the collection or task. `what`: the step or the problem.
     - `count` of the documents or jobs, and up to five of their ids as `examples`. `detail` is about the first.
+    - `tenants`: the names of all tenants with this finding. `examples` and `detail` are from the first of them.
     """
 
     kind: str
@@ -27,11 +29,18 @@ class MigrationFinding:
     count: int = 0
     examples: list[str] = field(default_factory=list)
     detail: str = ""
+    tenants: list[str] = field(default_factory=list, repr=False)
 
     def __str__(self) -> str:
         unit = ("job" if self.kind == "jobs" else "document") + ("" if self.count == 1 else "s")
         counted = f" ({self.count:,} {unit}, such as {', '.join(self.examples)})" if self.count else ""
-        return f"{self.subject}: {self.what}{counted}" + (f": {self.detail}" if self.detail else "")
+        return f"{self.subject}: {self.what}{counted}{self._place()}" + (f": {self.detail}" if self.detail else "")
+
+    def _place(self) -> str:
+        names = ", ".join(map(repr, self.tenants[:_EXAMPLES_MAX]))
+        if len(self.tenants) > _EXAMPLES_MAX:
+            return f" in {len(self.tenants):,} tenants, such as {names}"
+        return f" in the tenant{'s' if self.tenants[1:] else ''} {names}" if names else ""
 
 
 @dataclass
@@ -43,6 +52,7 @@ class MigrationReport:
     - `undeclared`: the indexes and schedules that `prune` would drop.
     - `kept`: the fields whose stored values stay although a validator changes them at a read.
     - `warnings`: the unique rules and the searches that the steps turn off.
+    - `tenants`: the number of tenants that the run has covered.
     """
 
     is_check: bool
@@ -51,6 +61,7 @@ class MigrationReport:
     undeclared: list[MigrationFinding] = field(default_factory=list)
     kept: list[MigrationFinding] = field(default_factory=list)
     warnings: list[MigrationFinding] = field(default_factory=list)
+    tenants: int = field(default=0, repr=False)
 
     @property
     def passed(self) -> bool:
@@ -60,13 +71,38 @@ class MigrationReport:
 
 def count_in(findings: list[MigrationFinding], new: MigrationFinding, ids: Iterable[str], count: int = 1) -> None:
     """Count documents or jobs in the finding that is like `new`, which is added if there is none."""
-    for found in reversed(findings):
-        if (found.kind, found.subject, found.what) == (new.kind, new.subject, new.what):
-            break
-    else:
-        findings.append(found := new)
+    found = _like(findings, new)
     found.count += count
     found.examples += islice(ids, _EXAMPLES_MAX - len(found.examples))
+
+
+def add_all(report: MigrationReport, other: MigrationReport) -> None:
+    """Add the findings of another collection."""
+    for findings, new_ones in zip(_lists(report), _lists(other), strict=True):
+        findings += new_ones
+
+
+def add_tenant(report: MigrationReport, name: str, own: MigrationReport) -> None:
+    """Add the findings of one tenant to the equal ones of the others."""
+    for findings, new_ones in zip(_lists(report), _lists(own), strict=True):
+        for new in new_ones:
+            new.tenants = [name]
+            if (found := _like(findings, new)) is not new:
+                found.count += new.count
+                found.tenants.append(name)
+
+
+def _lists(report: MigrationReport) -> list[list[MigrationFinding]]:
+    return [report.steps, report.problems, report.undeclared, report.kept, report.warnings]
+
+
+def _like(findings: list[MigrationFinding], new: MigrationFinding) -> MigrationFinding:
+    wanted = (new.kind, new.subject, new.what, not new.tenants)
+    for found in reversed(findings):
+        if (found.kind, found.subject, found.what, not found.tenants) == wanted:
+            return found
+    findings.append(new)
+    return new
 
 
 def require_complete(report: MigrationReport) -> MigrationReport:

@@ -41,7 +41,7 @@ class FirstWrite:
 
     def find(self) -> Steps[Collection | None]:
         """Read the current collection. If it is absent, the creation assumes that the rows of this read stay."""
-        return with_answers(self._store._state.catalogue.current(self._namespace), self._noting_rows)
+        return with_answers(self._store.current(self._namespace), self._noting_rows)
 
     def create_in(self, store: DocumentStore, *, with_ttl: bool = True) -> Steps[bool]:
         """Create the collection in the transaction of `store`. Returns False if that has one of this name."""

@@ -100,8 +100,7 @@ def begin_build(state: StoreState, collection: Collection, added: Sequence[Index
 
     Raises DocumentError if the build fails, or if another client drops its indexes.
     """
-    places = None if state.is_in_transaction else ()
-    added = [index._replace(has_progress_rows=True, array_places=None if index.kind else places) for index in added]
+    added = [index._replace(has_progress_rows=True, array_places=None if index.kind else ()) for index in added]
     indexes = (*collection.indexes, *added)
     rows = [Put(progress_key(prefix, added[0].build), b"") for prefix in collection.prefixes]
     next_index = collection.next_index + len(added)

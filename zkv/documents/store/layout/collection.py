@@ -58,7 +58,7 @@ class Index(NamedTuple):
     - `kind`: a name of `KINDS`, such as "text". It is empty for an ordinary index.
     - `library`: the version of Snowball, ICU or the collation table that the entries depend on, if any.
     - `array_places`: the positions in `fields` at which the entries of one document can differ; None means any
-      position. An index of release 0.2.0, or one that a transaction has created, has None.
+      position. An index of release 0.2.0 has None, as has one that an older release built in a transaction.
     - `failed_renewal`: after a failed rebuild with a newer library, that library and the error. Otherwise it is empty.
     """
 

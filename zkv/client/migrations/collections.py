@@ -1,0 +1,179 @@
+"""Migrates the documents and the indexes of one collection."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from zkv.client.migrations.declarations import DeclaredCollection
+from zkv.client.migrations.forms import in_form, require_equal_names
+from zkv.client.migrations.lost_rules import ReleaseComparison, ended_rules
+from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
+from zkv.client.models.methods import Declaration
+from zkv.client.models.text_twins import common_readers
+from zkv.core.client.steps import Steps
+from zkv.documents.errors import DocumentError
+from zkv.documents.meter import each
+from zkv.documents.migrations import Outcome, finder_of_ids, finders_of_existing, migrate_documents, record_renames
+from zkv.documents.scalars.types import shown
+from zkv.documents.store.catalogue.view import IsView
+from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.index_builds.duplicates import DuplicateFinder
+from zkv.documents.store.layout.bson_codec import Document, encode
+from zkv.documents.store.layout.collection import Namespace
+
+_UNKNOWN: Final = "if your code still needs this index, declare it at the top level of the module and migrate again"
+_KEPT: Final = "filters and indexes can miss the changed value; if it should be stored, set it in a migration"
+
+
+class CollectionRun:
+    """Migrates or checks one collection, and adds its findings to the report."""
+
+    def __init__(
+        self, store: DocumentStore, namespace: Namespace, declared: DeclaredCollection, report: MigrationReport
+    ) -> None:
+        self._store = store
+        self._namespace = namespace
+        self._name = namespace.collection
+        self._declared = declared
+        self._report = report
+        for other in {one.mapping.model: one for one in declared.models}.values():
+            for one in declared.models:  # they can come from several objects of the app
+                one.declare_beside(other)
+        self._models = [one.in_database(namespace.database) if declared.per_tenant else one for one in declared.models]
+        self._forms = [one.form for one in self._models if not one.mapping.as_stored]
+        self._kept: dict[bytes, set[str]] = {}  # for each `_id` of the page, the fields that `in_form` has kept
+        self._specs = declared.specs
+        self._indexes = store.index_migration(namespace, self._specs)
+
+    def text_marks(self) -> Steps[None]:
+        """Record where the models read text as another type, and which of these fields have text."""
+        forms = [one.form for one in self._models]
+        if self._forms and not self._report.is_check:
+            yield from self._store.renew_text_marks(self._namespace, partial(common_readers, forms))
+
+    def documents(self, progress: Progress, *, prune: bool = False) -> Steps[None]:
+        """Run the migrations, and store the documents in their form. A check looks for duplicates instead."""
+        store, report = self._store, self._report
+        existing: Sequence[DuplicateFinder] = ()
+        new: Sequence[DuplicateFinder] = ()
+        of_ids = {}
+        if report.is_check:
+            forms = {one.mapping.model: one.form for one in self._models if one.form.reads_text_ids}
+            of_ids = {one: finder_of_ids(store) for one in forms.values()}
+            existing = yield from finders_of_existing(store, self._namespace)
+            with suppress(DocumentError):  # `indexes` reports it
+                new = yield from self._indexes.duplicate_finders()
+        releases = yield from self._release_comparison(prune=prune)
+        weakened = report.problems if report.is_check else report.warnings  # the old release may have been stopped
+        read, total = 0, (yield from store.count(self._namespace))
+
+        def add_page(outcomes: Sequence[Outcome]) -> None:
+            nonlocal read
+            for outcome in each(outcomes):
+                self._count(outcome)
+                for finding in releases.differences(outcome):
+                    count_in(weakened, finding, [shown(outcome.document["_id"])])
+                for finder in (*existing, *new):
+                    self._add_to(finder, outcome.document)
+                for reader, finder in of_ids.items():
+                    id = reader.without_text(outcome.document, ["_id"])["_id"]
+                    finder.add({"_id": outcome.document["_id"], "id": id})
+            read += len(outcomes)
+            progress(self._name, read, max(read, total))
+
+        models = list({(one.mapping.model, one.mapping.times): one for one in self._models}.values())
+        form, admit = partial(self._in_form, models), partial(require_equal_names, models)
+        migrations, writes = self._declared.migrations, not report.is_check
+        for one in self._forms if writes else ():
+            one.renames.update(one.own_renames)
+            yield from record_renames(store, self._namespace, one)
+        yield from migrate_documents(store, self._namespace, migrations, form, add_page, writes=writes, admit=admit)
+        # Without a step, they could only find a key that has moved to another document during the scan.
+        if any(step.subject == self._name for step in report.steps):
+            self._add_duplicates(existing, "existing unique index")
+        self._add_duplicates([*new, *of_ids.values()], "unique index")
+
+    def _release_comparison(self, *, prune: bool) -> Steps[ReleaseComparison]:
+        with suppress(DocumentError):  # `indexes` reports it
+            before, after = yield from self._indexes.before_and_after(prune=prune and self._declared.declares_indexes)
+            return ReleaseComparison(self._name, before, after, self._specs)
+        return ReleaseComparison(self._name, (), (), ())
+
+    def _in_form(self, models: Sequence[Declaration[Any]], document: Document) -> Document:
+        kept = self._kept[encode({"": document["_id"]})] = set()
+        return in_form(models, document, kept)
+
+    def _add_duplicates(self, finders: Sequence[DuplicateFinder], title: str) -> None:
+        for finder in finders:
+            count, ids = finder.result()
+            if count:
+                finding = MigrationFinding("duplicates", self._name, f"duplicates under the {title} {finder.name}")
+                count_in(self._report.problems, finding, map(shown, ids), count)
+
+    def indexes(self, *, prune: bool) -> Steps[None]:
+        """Build, replace and prune the indexes. A collection that declares none, as one of dicts, keeps all."""
+        if not self._declared.declares_indexes:
+            return
+        report = self._report
+        try:
+            found = yield from self._indexes.differences()
+            before, after = yield from self._indexes.before_and_after(prune=prune)
+            if not report.is_check:
+                yield from self._indexes.apply()
+        except IsView:  # a model can read one, but it has no indexes
+            return
+        except DocumentError as error:  # nothing is pruned, because an old index may still enforce the unique rule
+            what = "the declared indexes cannot be built"
+            report.problems.append(MigrationFinding("failed", self._name, what, detail=error.what))
+            return
+        report.steps += self._of_indexes("build", found.missing) + self._of_indexes("replace", found.changed)
+        report.warnings += ended_rules(self._name, before, after)
+        yield from self._undeclared_indexes(found.undeclared, prune=prune)
+        if not report.is_check:
+            yield from self._indexes.forget_absent(prune=prune)
+            yield from self._store.renew_guard_indexes(self._namespace, self._forms, prune=prune)
+
+    def _undeclared_indexes(self, names: list[str], *, prune: bool) -> Steps[None]:
+        """An unknown index can still be in use. A unique one stays, because duplicates could keep it from a rebuild."""
+        report = self._report
+        unknown = {one.name: one for one in (yield from self._indexes.unknown())}
+        kept = [name for name, one in unknown.items() if prune and one.is_unique]
+        for name in kept:
+            what, advice = f"the unique index {name} is not dropped", "otherwise drop it with `raw.drop_index`"
+            report.problems.append(MigrationFinding("failed", self._name, what, detail=f"{_UNKNOWN}; {advice}"))
+        if prune and not report.is_check:
+            names = yield from self._indexes.prune(kept)
+        for name, finding in zip(names, self._of_indexes("drop", names), strict=True):
+            if name not in kept:
+                finding.detail = _UNKNOWN if name in unknown else ""
+                (report.steps if prune else report.undeclared).append(finding)
+
+    def _add_to(self, finder: DuplicateFinder, document: Document) -> None:
+        try:
+            finder.add(document)
+        except DocumentError as error:
+            finding = MigrationFinding("failed", self._name, f"refused by the index {finder.name}", detail=error.what)
+            count_in(self._report.problems, finding, [shown(document["_id"])])
+
+    def _of_indexes(self, verb: str, names: Sequence[str]) -> list[MigrationFinding]:
+        return [MigrationFinding("index", self._name, f"{verb} the index {name}") for name in names]
+
+    def _count(self, outcome: Outcome) -> None:
+        def count(findings: list[MigrationFinding], kind: str, what: str, detail: str = "") -> None:
+            finding = MigrationFinding(kind, self._name, what, detail=detail)
+            count_in(findings, finding, map(shown, [outcome.document["_id"]]))
+
+        for name in outcome.migrations:
+            count(self._report.steps, "migration", f"run {name}")
+        if outcome.has_new_form:
+            count(self._report.steps, "form", "store in the model's form")
+        for field in sorted(self._kept.pop(encode({"": outcome.document["_id"]}), ())):
+            count(self._report.kept, "form", f"a read changes the stored value of {field}", _KEPT)
+        if (rejection := outcome.rejection) is not None:
+            count(
+                self._report.problems,
+                "invalid" if rejection.is_invalid else "failed",
+                rejection.problem,
+                rejection.what,
+            )

@@ -159,7 +159,7 @@ def test_indexes_are_replaced_and_pruned_also_those_of_dicts(app, both_ways):
 def test_the_cached_results_of_the_migrated_tenants_are_dropped(app):
     calls = count()
 
-    @app.memoize(ttl_s=300, per_tenant=True)
+    @app.memoize(ttl_s=300, name="total", per_tenant=True)
     def total() -> int:
         return next(calls)
 

@@ -135,7 +135,7 @@ ROW_BYTES = limits.VALUE_BYTES_MAX - 64 * 1024  # larger values are written in p
 PIECES_AT_ONCE = limits.BATCH_BYTES_MAX // limits.VALUE_BYTES_MAX
 
 # Caches
-CACHED_COLLECTIONS = 50_000  # A client caches this many collections, and as many states of their declared indexes.
+CACHED_COLLECTIONS = 30_000  # A client caches this many collections, and as many states of their declared indexes.
 CACHED_DOCUMENT_BYTES = 16 * 1024 * 1024  # The cache of recently written documents has this size.
 CACHED_WRITE_OPERATIONS = 20  # the documents of a write with more operations are not cached
 CACHED_SEGMENT_BYTES = 16 * 1024 * 1024  # The cache of the maps for `$sample` has this size.

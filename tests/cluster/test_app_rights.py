@@ -195,3 +195,24 @@ def test_tasks_need_only_the_right_to_their_app(shop: zkv.App) -> None:
 
     job = book.using(id="a").enqueue()
     assert (run_jobs(shop), job.result(timeout_s=0)) == (1, 7)
+
+
+def test_the_collections_of_a_tenant_work_before_and_after_a_cut(shop: zkv.App, admin: zkv.Client) -> None:
+    shop.tenants.create("acme")
+    bills, copies = (shop.collection(name, per_tenant=True) for name in ("bills", "copies"))
+    with shop.tenant("acme"):
+        bills.insert_many([{"_id": number, "place": number} for number in range(10)])
+        bills.create_index("place", unique=True)
+        for _ in range(2):
+            bills.aggregate([{"$out": "copies"}])
+        collection = stored(admin, "bills", "shop:acme")
+        middle = keys_of(admin, collection.id + b"/d")[5]
+        documents.run(admin.ask, cut_collection(Catalogue(documents.environment, ALL_RIGHTS), collection, [middle]))
+        bills.insert_one({"_id": 10, "place": 10, "text": "x" * 1_500_000})
+        shop.transact(lambda txn: bills.within(txn).update_many({"place": {"$lt": 10}}, {"$inc": {"place": 100}}))
+        with pytest.raises(zkv.DocumentError, match="duplicate key"):
+            bills.insert_one({"place": 100})
+        assert (bills.count_documents({"place": {"$gte": 10}}), copies.count_documents({})) == (11, 10)
+        bills.drop_index("place_1")
+        bills.drop()
+        assert bills.find_one({}) is None

@@ -24,8 +24,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue import due_records
 from zkv.documents.store.catalogue.access_rights import ALL, Authority
-from zkv.documents.store.catalogue.collection_cache import InheritedCollections
-from zkv.documents.store.catalogue.eviction import trim
+from zkv.documents.store.catalogue.collection_cache import CollectionCache, InheritedCache
 from zkv.documents.store.catalogue.index_library_versions import id_index
 from zkv.documents.store.catalogue.name_rules import check_database, check_name, check_new_name, is_temporary
 from zkv.documents.store.catalogue.reads import has_index_row, listed_names, read_collection, read_row
@@ -41,7 +40,7 @@ from zkv.documents.store.catalogue.view import VIEW_ON, IsView, View
 from zkv.documents.store.changes import collection_event_notes, reused_names
 from zkv.documents.store.changes.cluster_time import Clock
 from zkv.documents.store.changes.descriptions import describe_rename, describe_sharding
-from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.buckets import bucket_prefixes
 from zkv.documents.store.layout.collection import (
     ID_INDEX,
@@ -97,7 +96,7 @@ class Catalogue:
         self.tenancy = tenancy
         self.last_read: list[Collection] = []  # the last collection that was missing or outdated in the cache
         self._environment = environment
-        self._collections: dict[Namespace, Collection] | InheritedCollections = {}
+        self._collections = CollectionCache()
         self._requirements: dict[Namespace, Requirement] = {}
 
     def acting_for(self, authority: Authority) -> "Catalogue":
@@ -115,7 +114,7 @@ class Catalogue:
     def copy(self) -> "Catalogue":
         """Return a catalogue with its own cache, for a transaction or snapshot, which can see other collections."""
         copy = Catalogue(self._environment, self.authority, self.clock, self.tenancy)
-        copy._collections = InheritedCollections(self._collections.get)
+        copy._collections = InheritedCache(self._collections)
         return copy
 
     def requiring(self, namespace: Namespace, requirement: Requirement) -> "Catalogue":
@@ -135,22 +134,24 @@ class Catalogue:
     def known(self, namespace: Namespace) -> Collection | None:
         """Return the cached collection without any request, or None if it is not cached."""
         self.authority.require(Right.READ, namespace)
-        return self._cached(namespace)
+        known = self._collections[namespace]
+        return known if self.tenancy.tenant is None else self.tenancy.admitted(known)
 
     def name_of(self, key: bytes) -> Namespace | None:
         """Return the name of the cached collection to which the row with this key belongs, or else None."""
-        return next((cached.namespace for cached in self._collections.values() if key.startswith(cached.id)), None)
+        return next((name for name, one in self._collections.items() if one and key.startswith(one.id)), None)
 
     def find_to_write(self, namespace: Namespace) -> Steps[Collection | None]:
         """Require the right to write, and return the cached or else the current collection, as `find` does."""
         self.authority.require(Right.WRITE, namespace)
-        known = self._cached(namespace)
+        known = self._collections[namespace]
+        if self.tenancy.tenant is not None:
+            known = self.tenancy.admitted(known)
         return known if known is not None else (yield from self.current(namespace))
 
     def current(self, namespace: Namespace) -> Steps[Collection | None]:
         """Read and cache the collection as it is now, or return None if there is none. Raises IsView for a view."""
-        self.authority.require(Right.READ, namespace)
-        known = self._cached(namespace)
+        known = self.known(namespace)
         if known is not None:
             keys = index_row_keys(known.roots)
             rows = yield from read_rows(keys)
@@ -208,17 +209,15 @@ class Catalogue:
 
     def remember(self, collection: Collection) -> None:
         """Cache a collection that this client has just read or committed."""
-        self._collections[collection.namespace] = collection
-        if isinstance(self._collections, dict):
-            trim(self._collections, limits.CACHED_COLLECTIONS)
+        self._collections.remember(collection)
 
     def forget(self, namespace: Namespace) -> None:
         """Remove the collection from the cache, so that its next use reads it again."""
-        self._collections.pop(namespace, None)
+        self._collections.forget(namespace)
 
     def forget_all(self) -> None:
         """Empty the cache."""
-        self._collections.clear()
+        self._collections.forget_all()
 
     def create(
         self,
@@ -446,10 +445,6 @@ class Catalogue:
         while (outcome := (yield from self._write_catalogue(operations))).failed == requests.LOCKED:
             yield from read_row(cast(PutIf, operations[0]).key)  # waits for the other transaction
         return outcome.failed is None
-
-    def _cached(self, namespace: Namespace) -> Collection | None:
-        known = self._collections.get(namespace)
-        return known if known is None or self.tenancy.tenant is None or self.tenancy.admits(known) else None
 
     def _create(self, namespace: Namespace, define: Callable[[Site], Collection]) -> Steps[bool]:
         """Create the collection from `define`, which is called again if its id is in use. False: its name is taken."""

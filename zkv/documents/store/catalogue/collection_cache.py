@@ -1,40 +1,54 @@
-"""The cache of collections of a transaction or a snapshot, which can see other collections than its client."""
+"""The caches of collections of a client, and of a transaction or snapshot, which can see other collections."""
 
-from collections.abc import Callable
+from collections.abc import Mapping
 
+from zkv.documents.store.catalogue.eviction import trim
+from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
 
 
-class InheritedCollections:
-    """Takes each collection from the client's cache at its first use, so that its own cost follows its use.
+class CollectionCache(dict[Namespace, Collection | None]):
+    """The collections that a client has read last. `cache[namespace]` is None for any other name."""
 
-    It has the methods of a dict that a catalogue needs. No change reaches the client's cache.
+    __slots__ = ()
+
+    def __missing__(self, namespace: Namespace) -> Collection | None:
+        return None
+
+    def remember(self, collection: Collection) -> None:
+        """Cache a collection, and drop the oldest one if the cache is full."""
+        self[collection.namespace] = collection
+        trim(self, limits.CACHED_COLLECTIONS)
+
+    def forget(self, namespace: Namespace) -> None:
+        """Remove a collection."""
+        self.pop(namespace, None)
+
+    def forget_all(self) -> None:
+        """Remove all collections."""
+        self.clear()
+
+
+class InheritedCache(CollectionCache):
+    """Takes each collection from the client's cache at its first use, so that its cost does not grow with that cache.
+
+    No change reaches the client's cache, and a forgotten collection is not inherited again.
     """
 
-    __slots__ = ("_inherit", "_own")
+    __slots__ = ("_of_client",)
 
-    def __init__(self, inherit: Callable[[Namespace], Collection | None]) -> None:
-        self._inherit = inherit
-        self._own: dict[Namespace, Collection | None] = {}
+    def __init__(self, of_client: Mapping[Namespace, Collection | None]) -> None:
+        self._of_client = of_client
 
-    def get(self, namespace: Namespace) -> Collection | None:
-        """Return the cached collection, or None."""
-        if namespace not in self._own:
-            self._own[namespace] = self._inherit(namespace)
-        return self._own[namespace]
+    def __missing__(self, namespace: Namespace) -> Collection | None:
+        return self.setdefault(namespace, self._of_client[namespace])
 
-    def __setitem__(self, namespace: Namespace, collection: Collection) -> None:
-        self._own[namespace] = collection
+    def remember(self, collection: Collection) -> None:
+        self[collection.namespace] = collection
 
-    def pop(self, namespace: Namespace, default: None) -> None:
-        """Forget a collection, and do not inherit it again."""
-        self._own[namespace] = None
+    def forget(self, namespace: Namespace) -> None:
+        self[namespace] = None
 
-    def clear(self) -> None:
-        """Forget all collections, and inherit no more."""
-        self._own.clear()
-        self._inherit = lambda namespace: None
-
-    def values(self) -> list[Collection]:
-        """The collections that were used and not forgotten."""
-        return [one for one in self._own.values() if one is not None]
+    def forget_all(self) -> None:
+        self.clear()
+        self._of_client = CollectionCache()

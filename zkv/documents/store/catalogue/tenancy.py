@@ -77,6 +77,10 @@ class Tenancy(NamedTuple):
         tenant = self._own(collection.namespace.database)
         return tenant is None or tenant.admits(collection_ids.tenant_id_in(collection.id))
 
+    def admitted(self, cached: Collection | None) -> Collection | None:
+        """Return the cached collection if the operation may try it, and else None."""
+        return cached if cached is not None and self.admits(cached) else None
+
     def confirm(self, collection: Collection) -> None:
         """Bind the operation's tenant to a collection whose index row a read or a write has found current."""
         tenant = self._own(collection.namespace.database)

@@ -7,7 +7,7 @@ attempt has no effect, and the collection is migrated as a shared one is. So a r
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, TypeVar
 
 from zkv.client.migrations.collections import CollectionRun
 from zkv.client.migrations.declarations import DeclaredCollection
@@ -22,6 +22,7 @@ from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.tenants import directory
 from zkv.core.client.tenants.tenant import KnownTenants, Tenant
 from zkv.core.formats import apps, tenants, upkeep
+from zkv.documents.collation.scopes import steps_through
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.collection import Namespace
@@ -215,19 +216,7 @@ def inside(app: str, tenant: Tenant | None, steps: Steps[T]) -> Steps[T]:
         with block:
             return send(answer)
 
-    try:
-        request = resume(steps.send, None)
-        while True:
-            try:
-                answer = yield request
-            except ZkvError as error:
-                request = resume(steps.throw, error)
-            else:
-                request = resume(steps.send, answer)
-    except StopIteration as end:
-        return cast(T, end.value)
-    finally:
-        steps.close()
+    return steps_through(resume, steps)
 
 
 def _without_pauses(steps: Steps[T]) -> Steps[T]:

@@ -31,6 +31,7 @@ EXIT_CODES: dict[type[errors.ZkvError], int] = {
     errors.JobFailed: FAILED,
     errors.LeaseLost: FAILED,
     errors.NoSuchTable: FAILED,
+    errors.NoSuchTenant: FAILED,
     errors.NotPossible: FAILED,
     errors.OutOfDiskSpace: FAILED,
     errors.Overloaded: FAILED,
@@ -106,6 +107,7 @@ COMMANDS: Final = {
     ),
     "backups": _Command("backups.backups", "app", _KEYS, "Back up continuously; list, verify and delete backups."),
     "queues": _Command("data.queues", "app", _KEYS, "List queues, workers and schedules, and manage jobs."),
+    "tenants": _Command("data.tenants", "app", _KEYS, "Manage the tenants of an app."),
     "shell": _Command("shell.shell", "shell", _KEYS, "Run commands on one connection, with history and completion."),
     "status": _Command("cluster.status", "status", _CLUSTER, "Show the problems and a summary of the cluster."),
     "health": _Command(

@@ -51,7 +51,7 @@ def migrate(
             what = f"--address does not apply, because the code of app {app.name} names another address"
             raise InvalidRequest(what, advice="remove one of the two")
         with closing(app.client):
-            report = app._migrate(_ProgressLines().show, check=check, prune=prune, tenant=tenant)
+            report = app._migrate(ProgressLines().show, check=check, prune=prune, tenant=tenant)
     if as_json:
         print_json({"passed": report.passed, **asdict(report, dict_factory=_without_empty_tenants)})
     else:
@@ -64,13 +64,14 @@ def _without_empty_tenants(fields: list[tuple[str, object]]) -> dict[str, object
     return {name: value for name, value in fields if value or name != "tenants"}
 
 
-class _ProgressLines:
+class ProgressLines:
     """Prints lines and no bar, because the log of a deployment needs them too."""
 
     def __init__(self) -> None:
         self._next_s = 0.0
 
     def show(self, collection: str, read: int, total: int) -> None:
+        """Print the numbers, unless the last line is recent."""
         if time.monotonic() >= self._next_s and read < total:
             self._next_s = time.monotonic() + _PROGRESS_S
             counted = f"{read:,} of {total:,}"

@@ -9,13 +9,15 @@ from contextlib import suppress
 from typing import Any, Final, TypeVar, cast
 
 from zkv.core.client.request import CommitRequest
-from zkv.core.shard.commands import PutIf
+from zkv.core.shard.commands import Put, PutIf
 from zkv.documents.errors import Code, DocumentError, WriteConflict
+from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.forms import Form
+from zkv.documents.store.catalogue.state import attempts
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.index_builds.declarations import Specs
+from zkv.documents.store.index_builds.declarations import Specs, records_of
 from zkv.documents.store.index_builds.guard_builds import add_usual_to_empty
-from zkv.documents.store.layout.collection import Collection, Namespace, index_row_keys
+from zkv.documents.store.layout.collection import GUARD_FIELDS, Collection, Namespace, index_row_keys
 from zkv.documents.store.layout.keys import name_key
 from zkv.documents.store.layout.requests import Outcome, Steps
 from zkv.documents.store.reading.intercepted_requests import with_answers, with_requests
@@ -118,6 +120,28 @@ class FirstWrite:
             pairs = zip(request.items, answer.results, strict=False)
             self._versions = {put.key: version for (_, put), version in pairs if isinstance(put, PutIf)}
         return answer
+
+
+def create_like(store: DocumentStore, namespace: Namespace, like: Collection) -> Steps[None]:
+    """Unless the name is taken, create an unsharded collection with the options, indexes and records of `like`."""
+    records = yield from records_of(like)
+    indexes = [
+        one._replace(failed_renewal=()) for one in like.indexes if one.fields != GUARD_FIELDS or not one.is_unique
+    ]
+
+    def create(catalogue: Catalogue) -> Steps[None]:
+        if (yield from catalogue.create(namespace, like.options, has_text=like.has_text)):
+            new = yield from catalogue.find_or_create(namespace)
+            puts = [Put(new.prefixes[0] + key, value) for key, value in records.items()]
+            new = new._replace(renames=like.renames, text_readers=like.text_readers)
+            yield from catalogue.change_indexes(new, indexes, like.next_index, also=puts)
+
+    for _ in attempts():
+        transaction = store.begin_transaction()
+        with suppress(WriteConflict):
+            yield from transaction.within(create(transaction.store._state.catalogue))
+            yield from transaction.commit()
+            return
 
 
 def _no_write(_: DocumentStore) -> Steps[None]:

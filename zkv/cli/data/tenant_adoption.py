@@ -1,0 +1,31 @@
+"""`zkv tenants adopt`: copy shared collections of an app into its tenants."""
+
+from typing import Annotated
+
+import typer
+
+from zkv.cli import options as o
+from zkv.cli.data.migrate import ProgressLines
+from zkv.cli.render import show_rows
+
+
+def adopt(
+    app: Annotated[str, typer.Argument(metavar="APP", help="Name of the app.")],
+    collections: Annotated[list[str], typer.Argument(metavar="COLLECTION...", help="Its shared collections.")],
+    by: Annotated[str, typer.Option("--by", metavar="FIELD", help="The stored field that names the tenant.")],
+    address: o.AddressOption = o.ADDRESS,
+    timeout: o.TimeoutOption = o.TIMEOUT_S,
+    as_json: o.JsonOption = False,
+) -> None:
+    """Copy shared collections into tenants by a field, and verify the copies.
+
+    Stop all writers first: the command fails if a source changes. It creates the tenants, copies the indexes too, and
+    leaves the sources as they are. It can be killed and run again.
+
+    Example: zkv tenants adopt billing --by customer invoices payments
+    """
+    from zkv.client.migrations import adoption  # the document store takes long to load
+
+    with o.connected(address, timeout) as client:
+        adopted = adoption.adopt(client, app, collections, by, ProgressLines().show)
+    show_rows([one._asdict() for one in adopted], as_json=as_json)

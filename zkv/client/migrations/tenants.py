@@ -17,7 +17,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.memo_deletion import drop_results_of_tenant
 from zkv.core.client.request import SCAN, KeyRequest, Request
-from zkv.core.client.scan import Scan
+from zkv.core.client.scan import Scan, ScanWindow
 from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.tenants import directory
 from zkv.core.client.tenants.tenant import KnownTenants, Tenant
@@ -232,8 +232,8 @@ def _without_pauses(steps: Steps[T]) -> Steps[T]:
 
 def _with_unchecked_marks(request: Request[Any]) -> Request[Any]:
     """The marks of absent indexes are hints in another shard. A condition on them would need a second phase."""
-    is_scan = isinstance(request, KeyRequest) and request.kind == SCAN
-    return Probing(request) if is_scan and request.items[0].start.startswith(CATALOGUE_ABSENT) else request
+    window = request.items[0] if isinstance(request, KeyRequest) and request.kind == SCAN else None
+    return Probing(request) if isinstance(window, ScanWindow) and window.start.startswith(CATALOGUE_ABSENT) else request
 
 
 def _require_small(size: int) -> None:

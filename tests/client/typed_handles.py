@@ -142,3 +142,11 @@ async def async_typed_collections(app: zkv.AsyncApp, txn: zkv.AsyncTransaction) 
     assert_type(await users.find_one_and_update({}, {"$set": {"name": "ada"}}), User | None)
     assert_type([user async for user in users.find().limit(1)], list[User])
     await users.replace_one({}, {"name": "ada"})  # type: ignore[arg-type]  # no model
+
+
+async def tenants(app: zkv.App) -> None:
+    assert_type(app.collection("c", User, per_tenant=True, indexes=["name"]), zkv.TypedCollection[User])
+    assert_type(app.collection("c", per_tenant=True, indexes=["name"]), zkv.Collection)
+    assert_type(await app.aio.collection("c", User, per_tenant=True).find_one(), User | None)
+    assert_type(app.tenant(7), zkv.TenantBlock)
+    app.collection("c", indexes=["name"])  # type: ignore[call-overload]

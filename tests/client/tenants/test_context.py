@@ -98,6 +98,24 @@ def test_a_task_keeps_the_tenant_of_its_creation():
     assert asyncio.run(main()) == ["ca", "cb", None]
 
 
+def test_a_chain_of_tasks_collects_no_blocks():
+    def next_task(name):
+        with app.tenant(name):
+            return copy_context()
+
+    task = Context()
+    for name in range(100):
+        task = task.run(next_task, name)
+    assert (task.run(seen), len(task[context.ENTRIES])) == ("99", 2)
+
+
+def test_a_pool_cannot_enter_a_block_for_its_caller():
+    with ThreadPoolExecutor(1) as pool:
+        with pytest.raises(zkv.InvalidRequest, match="a thread of a pool enters it"):
+            pool.submit(wrapped("a").__enter__).result()
+        assert pool.submit(seen).result() is None
+
+
 def test_a_block_that_ends_in_another_context_covers_nothing_more():
     block, thread = app.tenant("a"), Context()
     thread.run(app.tenant("b").__enter__)

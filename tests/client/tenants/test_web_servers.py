@@ -11,13 +11,14 @@ from random import Random
 
 import httpx
 import pytest
+import uvicorn
 
 from tests.cluster.waits import wait_until
 
 pytestmark = pytest.mark.cluster
 TENANTS = "abcd"
 NO_TENANT = "no tenant is set"
-LARGE = bytes(200_000)  # the server pauses its reading, and resumes it in the context of this request
+FASTAPI_SITE = "tests.client.tenants.fastapi_site:site"
 
 
 @pytest.fixture(autouse=True)
@@ -49,7 +50,7 @@ def visit(url, cases):
     def send(some):
         with httpx.Client(base_url=url, timeout=60, trust_env=False) as browser:
             for path, name, headers, expected in some:
-                answer = browser.post(path, params={"name": name}, headers=headers, content=LARGE * (path == "/async"))
+                answer = browser.post(path, params={"name": name}, headers=headers)
                 texts = [expected] if isinstance(expected, str) else expected
                 assert any(answer.text == one or (len(one) > 2 and one in answer.text) for one in texts), (
                     path,
@@ -71,13 +72,24 @@ def test_fastapi_under_uvicorn(app, tmp_path):
             cases += [(path, name, {}, NO_TENANT) for path in ("/plain", "/async")]
             cases.append(("/thread", name, {way: other}, "`async def` dependency"))
         cases.append(("/plain", name, {"by-class": other, "by-dependency": name}, name * 2))
-    site = "tests.client.tenants.fastapi_site:site"
-    with served(tmp_path, "uvicorn", "--fd=FD", "--log-level=warning", site) as url:
+    with served(tmp_path, "uvicorn", "--fd=FD", "--log-level=warning", FASTAPI_SITE) as url:
         visit(url, cases)
         for name in TENANTS:
             notes = app.client.documents(f"billing:{name}").notes
             wait_until(lambda notes=notes: notes.count_documents({}) == len(ways), "the background tasks")
             assert notes.distinct("for") == [name]
+
+
+@pytest.mark.skipif(
+    not hasattr(uvicorn.Config("", log_config=None), "reset_contextvars"), reason="this uvicorn lacks the option"
+)
+def test_a_large_request_leaves_no_tenant_on_its_connection(tmp_path):
+    """Without the option, asyncio gives the context of a request whose reading was paused to the next request."""
+    options = "--fd=FD", "--loop=asyncio", "--reset-contextvars", "--log-level=warning"
+    with served(tmp_path, "uvicorn", *options, FASTAPI_SITE) as url:
+        with httpx.Client(base_url=url, timeout=60, trust_env=False) as browser:
+            assert browser.post("/async", headers={"by-class": "a"}, content=bytes(3_000_000)).text == "aa"
+            assert NO_TENANT in browser.post("/plain").text
 
 
 def test_flask_under_gunicorn(tmp_path):

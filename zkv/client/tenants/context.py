@@ -205,8 +205,18 @@ class Using:
 
 
 def _remaining() -> tuple[_Entry, ...]:
-    """Return the entries without the ended ones of this context. A task keeps those that it has inherited."""
-    return tuple([one for one in ENTRIES.get() if not (one.has_ended and one.began_here())])
+    """Return the entries without the ended ones of this context.
+
+    A task keeps an inherited one, unless a later one hides it for good. So a chain of tasks collects none.
+    """
+    kept: list[_Entry] = []
+    for entry in ENTRIES.get():
+        if entry.has_ended and entry.began_here():
+            continue
+        if entry.has_ended and entry.generator is None:
+            kept = [one for one in kept if not (one.has_ended and one.app == entry.app)]
+        kept.append(entry)
+    return tuple(kept)
 
 
 class TenantBlock(Using):

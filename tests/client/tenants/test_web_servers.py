@@ -86,10 +86,12 @@ def test_fastapi_under_uvicorn(app, tmp_path):
 def test_a_large_request_leaves_no_tenant_on_its_connection(tmp_path):
     """Without the option, asyncio gives the context of a request whose reading was paused to the next request."""
     options = "--fd=FD", "--loop=asyncio", "--reset-contextvars", "--log-level=warning"
-    with served(tmp_path, "uvicorn", *options, FASTAPI_SITE) as url:
-        with httpx.Client(base_url=url, timeout=60, trust_env=False) as browser:
-            assert browser.post("/async", headers={"by-class": "a"}, content=bytes(3_000_000)).text == "aa"
-            assert NO_TENANT in browser.post("/plain").text
+    with (
+        served(tmp_path, "uvicorn", *options, FASTAPI_SITE) as url,
+        httpx.Client(base_url=url, timeout=60, trust_env=False) as browser,
+    ):
+        assert browser.post("/async", headers={"by-class": "a"}, content=bytes(3_000_000)).text == "aa"
+        assert NO_TENANT in browser.post("/plain").text
 
 
 def test_flask_under_gunicorn(tmp_path):

@@ -8,6 +8,7 @@ generator or to its consumer, and gets an error.
 """
 
 import sys
+import threading
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
 from contextvars import ContextVar
@@ -27,9 +28,10 @@ if TYPE_CHECKING:  # bson is loaded at the first use
 
 TenantName: TypeAlias = "str | int | UUID | ObjectId"
 ENTRIES: Final = ContextVar[tuple["_Entry", ...]]("zkv.tenants", default=())  # the innermost is the last
-_probe: Final = ContextVar[None]("zkv.tenants.probe")
+_probe: Final = ContextVar[object]("zkv.tenants.probe")
 _of_generators: Final[dict[FrameType, tuple["_Entry", ...]]] = {}  # their open blocks
 _ALL_APPS: Final = ""
+_THREADS_INHERIT: Final = bool(getattr(sys.flags, "thread_inherit_context", False))  # as in free-threaded Python
 _NO_BLOCK: Final = nullcontext()
 
 
@@ -140,9 +142,20 @@ def _tenant_of(entry: _Entry | None, app: str, suspended: Sequence[_Entry]) -> T
         return ""
     if entry.process.is_forked_child:
         return ": a forked process does not inherit it"
+    if _THREADS_INHERIT and entry.generator is None and _is_context_of_thread() and not entry.began_here():
+        return ": a thread does not inherit it"
     if entry.is_stranded:
         return ": its block has ended in another thread or task"
     return tenant
+
+
+def _is_context_of_thread() -> bool:
+    """Whether the code runs in the context with which its thread began. In a pool, that is of the first caller."""
+    token = _probe.set(mark := object())
+    found = getattr(threading.current_thread(), "_context", None) or {}
+    is_own = found.get(_probe) is mark
+    _probe.reset(token)
+    return is_own
 
 
 def _database(entry: _Entry) -> str | None:

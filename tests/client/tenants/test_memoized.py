@@ -125,8 +125,12 @@ def test_a_migration_can_drop_the_results_of_one_tenant(app):
 def test_a_warm_hit_and_a_warm_order_are_one_request(app, sent, group):
     page, invoices = counting(app, group=group), app.collection("invoices", per_tenant=True)
 
+    @app.task(per_tenant=True)
+    def send() -> None: ...
+
     def order(txn):
         invoices.within(txn).insert_one({})
+        send.within(txn).enqueue()
         page.within(txn).invalidate()
 
     for _ in range(3):

@@ -79,8 +79,8 @@ if TYPE_CHECKING:
     from zkv.client.tasks.running_job import RunningJob, current_job
     from zkv.client.tasks.selection import AsyncJobSelection, JobSelection
     from zkv.client.tasks.task import AsyncTask, Task
+    from zkv.client.tenant_directory import AsyncTenants, Tenants
     from zkv.client.tenants.context import TenantBlock
-    from zkv.client.tenants.directory import AsyncTenants, Tenants
     from zkv.client.transaction import Transaction
     from zkv.core.access.rules import AccessRules
     from zkv.core.client import operations as requests
@@ -273,7 +273,7 @@ _NAMES: Final = {
     "zkv.client.tasks.selection": ("AsyncJobSelection", "JobSelection"),
     "zkv.client.tasks.task": ("AsyncTask", "Task"),
     "zkv.client.tenants.context": ("TenantBlock",),
-    "zkv.client.tenants.directory": ("AsyncTenants", "Tenants"),
+    "zkv.client.tenant_directory": ("AsyncTenants", "Tenants"),
     "zkv.client.transaction": ("Transaction",),
     "zkv.core.access.rules": ("AccessRules",),
     "zkv.core.client.cache.read_cache": ("CacheStatistics",),

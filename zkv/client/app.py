@@ -12,14 +12,14 @@ from zkv.client.lazy import AsyncLazyClient, LazyClient, connecting_like
 from zkv.client.memoized import Memoized, needs_options, result_codec
 from zkv.client.migrations.declarations import Declarations
 from zkv.client.migrations.report import MigrationReport, Progress, require_complete
+from zkv.client.per_tenant_memoized import PerTenantMemoized
 from zkv.client.queues import PolicyOptions, Queue, work_queue
 from zkv.client.tasks.decorators import TaskDecorator
 from zkv.client.tasks.definitions import AppTasks, Hook
 from zkv.client.tasks.handles import JobHandle
 from zkv.client.tasks.selection import JobSelection, paused_queues, set_paused
+from zkv.client.tenant_directory import Tenants
 from zkv.client.tenants.context import TenantBlock, TenantName, is_per_tenant
-from zkv.client.tenants.directory import Tenants
-from zkv.client.tenants.memoized import PerTenantMemoized
 from zkv.client.transaction import Transaction
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.codecs import AnyCodec, Codec
@@ -220,7 +220,7 @@ class App:
         self._declared.require_placement(name, per_tenant)
         collection: Collection | TypedCollection[T]
         if per_tenant:
-            from zkv.client.tenants.collections import open_per_tenant
+            from zkv.client.per_tenant_collections import open_per_tenant
 
             collection = open_per_tenant(database[name], model, indexes, times, as_stored)
         else:

@@ -15,15 +15,15 @@ from zkv.client.lazy import AsyncLazyClient, LazyClient, connecting_like
 from zkv.client.memoized import AsyncMemoized, needs_options, result_codec
 from zkv.client.migrations.declarations import Declarations
 from zkv.client.migrations.report import MigrationReport, Progress, require_complete
+from zkv.client.per_tenant_memoized import AsyncPerTenantMemoized
 from zkv.client.queues import PolicyOptions, work_queue
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.decorators import AsyncTaskDecorator
 from zkv.client.tasks.definitions import AppTasks, Hook
 from zkv.client.tasks.handles import AsyncJobHandle
 from zkv.client.tasks.selection import AsyncJobSelection, paused_queues, set_paused
+from zkv.client.tenant_directory import AsyncTenants
 from zkv.client.tenants.context import TenantBlock, TenantName, is_per_tenant
-from zkv.client.tenants.directory import AsyncTenants
-from zkv.client.tenants.memoized import AsyncPerTenantMemoized
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.codecs import AnyCodec, Codec
 from zkv.core.client.durations import Duration
@@ -171,7 +171,7 @@ class AsyncApp:
         self._declared.require_placement(name, per_tenant)
         collection: AsyncCollection | AsyncTypedCollection[T]
         if per_tenant:
-            from zkv.client.tenants.collections import open_per_tenant
+            from zkv.client.per_tenant_collections import open_per_tenant
 
             collection = open_per_tenant(database[name], model, indexes, times, as_stored)
         else:

@@ -1,1 +1,1 @@
-"""The tenants of an app as its code uses them. See docs/guides/tenants.md."""
+"""Decides which tenant the running code has, and which collection a join means. See docs/guides/tenants.md."""

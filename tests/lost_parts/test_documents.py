@@ -18,7 +18,6 @@ from zkv.documents.store.capped.rows import read_totals
 from zkv.documents.store.layout import keys as k
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
-from zkv.lost_parts import reading
 from zkv.lost_parts.definitions import LOST_AND_FOUND
 from zkv.lost_parts.losses import Loss, has_key
 from zkv.lost_parts.tables import repair_table
@@ -142,7 +141,7 @@ def writer(shop, rng, ids):
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_no_readable_document_is_given_up(seed, monkeypatch):
     rng, shop = Random(seed), filled_shop()
-    monkeypatch.setattr(reading, "PAGE_ROWS", 7)
+    monkeypatch.setattr("zkv.core.client.read_views.ranges.PAGE_ROWS", 7)
     monkeypatch.setattr(limits, "ATTEMPTS_MAX", 5)
     ranges = [some_range(rng, shop.memory.keys, lambda key: (k.is_in_bucket(key), k.kind_of(key))) for _ in range(3)]
     losses = [lose(shop, one.start, one.end) for one in ranges]

@@ -5,6 +5,7 @@ Two rows have the number of each document, so either restores the other. A docum
 
 from collections.abc import Iterator
 
+from zkv.core.client.read_views.ranges import take_snapshot
 from zkv.core.client.steps import Steps
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, PutIf
@@ -16,7 +17,6 @@ from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.piece_headers import as_bytes, size_of
 from zkv.documents.store.layout.stored_documents import document_key
 from zkv.lost_parts.losses import Report, attempts
-from zkv.lost_parts.reading import take_snapshot
 
 
 def repair_order(collection: Collection, report: Report) -> Steps[None]:

@@ -7,6 +7,7 @@ name, in the database LOST_AND_FOUND. No other row proves its database, and a gu
 from collections.abc import Sequence
 from typing import Any, Final
 
+from zkv.core.client.read_views.ranges import Snapshot, first_bytes, take_snapshot
 from zkv.core.client.steps import Steps
 from zkv.core.formats.documents import RESTORE_MARK, is_of_collection
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
@@ -32,7 +33,6 @@ from zkv.documents.store.layout.collection import (
 )
 from zkv.documents.store.layout.placement import LOST_KEY
 from zkv.lost_parts.losses import Loss, Report, attempts, can_break
-from zkv.lost_parts.reading import Snapshot, first_bytes, take_snapshot
 
 LOST_AND_FOUND: Final = "lost+found"
 _LISTINGS: Final = (k.CATALOGUE_DROPPED, after_prefix(k.CATALOGUE_NAMES))

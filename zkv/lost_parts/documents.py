@@ -9,6 +9,7 @@ from contextlib import suppress
 from itertools import count
 from typing import Final
 
+from zkv.core.client.read_views.ranges import first_bytes, live_pages, take_snapshot
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
@@ -39,7 +40,6 @@ from zkv.errors import NotPossible
 from zkv.lost_parts.capped import repair_order
 from zkv.lost_parts.definitions import LOST_AND_FOUND, span_of
 from zkv.lost_parts.losses import Loss, Report, attempts, has_key
-from zkv.lost_parts.reading import first_bytes, live_pages, take_snapshot
 
 _Check = Callable[[Sequence[ScanRow]], Steps[list[bytes]]]  # repairs rows, and returns the keys to check again
 _ROWS_AT_ONCE: Final = 100

@@ -13,6 +13,7 @@ from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.queues.held_job import dead_letter
 from zkv.core.client.queues.rows import QueueRows, Record, name_of
 from zkv.core.client.queues.task_rows import TaskRows, rows_of
+from zkv.core.client.read_views.ranges import first_bytes, live_pages, take_snapshot
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps
 from zkv.core.formats import apps, queues, tasks
@@ -22,7 +23,6 @@ from zkv.core.shardmap.key_groups import group_end, group_start
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import InvalidRequest
 from zkv.lost_parts.losses import Loss, Report, attempts, has_key
-from zkv.lost_parts.reading import first_bytes, live_pages, take_snapshot
 
 STATE_LOST: Final = "a recovery has lost the state of this job; it may have run"
 _LAYOUT: Final = queues.QueueLayout()

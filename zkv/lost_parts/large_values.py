@@ -5,6 +5,7 @@ from contextlib import suppress
 
 from zkv.core.client import operations as ops
 from zkv.core.client.large_values.reads import read_piece
+from zkv.core.client.read_views.ranges import live_pages
 from zkv.core.client.steps import Steps
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.large_values.rows import PADDED_BYTES, piece_key, upload_key
@@ -12,7 +13,6 @@ from zkv.core.shardmap.messages import TableInfo
 from zkv.core.shardmap.partitioner import after_prefix, partition_key
 from zkv.errors import ConditionFailed, ValueReplaced
 from zkv.lost_parts.losses import Loss, has_key
-from zkv.lost_parts.reading import live_pages
 
 
 def delete_incomplete_values(table: TableInfo, loss: Loss, on_deletion: Callable[[bytes], None]) -> Steps[None]:

@@ -6,6 +6,7 @@ from typing import Final, cast
 
 from zkv.core.client import operations as ops
 from zkv.core.client.large_values.reads import get_header, read_range
+from zkv.core.client.read_views.ranges import Snapshot, StoredRow, first_bytes, take_snapshot
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.formats.redis import is_redis_key_or_page, redis_pages_of
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
@@ -17,7 +18,6 @@ from zkv.gateway.redis.model.collections import Collection
 from zkv.gateway.redis.model.page_tree import Source
 from zkv.gateway.redis.model.pages import Branch
 from zkv.lost_parts.losses import Loss, Report, attempts, can_break
-from zkv.lost_parts.reading import Snapshot, StoredRow, first_bytes, take_snapshot
 
 _ALL_SLOTS: Final = (r.slot_prefix(0), r.slot_prefix(r.SLOTS))
 

@@ -18,6 +18,7 @@ from zkv.core.client.queues.endings import Ending, Way
 from zkv.core.client.queues.rows import is_clock, shifted_row
 from zkv.core.client.queues.settings import Surroundings
 from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.read_views.ranges import take_snapshot
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.tasks import pauses
@@ -38,7 +39,6 @@ from zkv.lab.sim.crossed.scene import Event, Moment, Scene, Table
 from zkv.lab.sim.crossed.tasks import is_caused_by_faults
 from zkv.lab.sim.processes.operation import SimOperation
 from zkv.lab.sim.worker import SimWorker
-from zkv.lost_parts.reading import take_snapshot
 
 MANAGED_JOBS: Final = "managed jobs"
 _APP: Final = "desk"

@@ -244,6 +244,11 @@ def _bound(given: Bytes | None, what: str) -> bytes:
     return bound
 
 
+def start_at(position: bytes) -> bytes:
+    """The `start` for a scan of a range table from this position, which can lie among the pieces of a large value."""
+    return position if len(position) <= limits.KEY_BYTES_MAX else after_prefix(position[: limits.KEY_BYTES_MAX])
+
+
 def encode_cursor(position: bytes | None, *, reverse: bool) -> str:
     """Encode a position as a cursor. A position can be longer than a key, so it could not be passed as `start`."""
     encoded = b"" if position is None else b"+" + position

@@ -13,7 +13,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.app_start import require_app_name
 from zkv.core.client.large_values.reads import get_header
 from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, ReplyInfo
-from zkv.core.client.scan import Scan, ScanPage, ScanRow
+from zkv.core.client.scan import Scan, ScanPage, ScanRow, start_at
 from zkv.core.client.steps import Steps, Together, result_of
 from zkv.core.client.transactions.size_limit import operation_bytes
 from zkv.core.client.transactions.transaction import TransactionBuffer
@@ -243,7 +243,7 @@ class QueueRows:
         """Read the first rows of a span: at least one, unless it is empty."""
         page = yield from result_of(self.page(span, rows_max))
         while not page.rows and page.position is not None:  # the page has ended among deleted rows
-            page = yield from result_of(self.page(Span(page.position, span.end), rows_max))
+            page = yield from result_of(self.page(Span(start_at(page.position), span.end), rows_max))
         return Front(page.rows, page.position, unchanged(Span(span.start, page.position or span.end), page.rows))
 
     def all_rows(self, span: Span) -> Steps[list[ScanRow]]:

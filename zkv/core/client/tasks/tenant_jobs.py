@@ -14,7 +14,7 @@ from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.queues.rows import Record, Span, name_of
 from zkv.core.client.queues.settings import Surroundings
 from zkv.core.client.queues.task_rows import FRONT, TaskRows
-from zkv.core.client.scan import Scan, ScanPage
+from zkv.core.client.scan import Scan, ScanPage, start_at
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.tasks.inventory import stored_queues
 from zkv.core.client.tasks.pauses import open_to_tenants
@@ -182,7 +182,7 @@ def _span(rows: TaskRows, kind: bytes, tenant_id: str) -> Span:
 
 def _page(span: Span, rows_max: int) -> Steps[ScanPage]:
     """Read the first keys of a span: at least one, unless it is empty. It loads no large value."""
-    scan = Scan(apps.TABLE, start=span.start, end=span.end, page_size=rows_max, headers=True)
+    scan = Scan(apps.TABLE, start=start_at(span.start), end=span.end, page_size=rows_max, headers=True)
     while True:
         request = scan.next_request()
         assert request is not None

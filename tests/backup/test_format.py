@@ -77,7 +77,7 @@ def test_other_file_is_named() -> None:
     with pytest.raises(InvalidRequest, match="not a backup"):
         read(b"key\tvalue\n" * 100)
     with pytest.raises(InvalidRequest, match="another format version"):
-        read(archive().replace(b"backup 1", b"backup 3"))
+        read(archive().replace(b"backup 1", b"backup 4"))
 
 
 def test_error_for_a_missing_folder_names_the_file_as_given(tmp_path: Path) -> None:

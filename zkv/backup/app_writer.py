@@ -1,18 +1,30 @@
-"""What `zkv restore --app` restores beside an app's collections: its views, jobs and cached results."""
+"""What `zkv restore --app` restores beside an app's collections: its views, jobs and cached results.
 
-from collections.abc import Collection, Sequence
+Its tenants are restored as single ones are. Here, those that the backup lacks are dropped.
+"""
+
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-
-from msgspec import structs
+from functools import partial
 
 import zkv
-from zkv.backup.format import ArchivedRow, ArchivedTable, Content, LargePart, Rows, rows_in
+from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Rows, rows_in, with_keys
 from zkv.backup.queues import pauses_for, saved_clocks
+from zkv.backup.tenant_writer import ChosenTenant
 from zkv.client import documents
-from zkv.core.formats import apps
+from zkv.core.client.queues.rows import name_of
+from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.tasks import pauses
+from zkv.core.client.tasks.inventory import stored_queues
+from zkv.core.client.tenants import directory
+from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.formats import apps, tasks, tenants, upkeep
+from zkv.core.formats.queues import pause_key_of
+from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.catalogue.name_rules import is_temporary
 from zkv.documents.store.catalogue.view import View
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.operations import tenant_drops
 from zkv.documents.store.operations.collection_restores import SavedCatalogue, SavedCollection
 from zkv.errors import InvalidRequest, NoSuchTable, TableExists
 
@@ -28,35 +40,47 @@ class SavedApp:
         self.has_results = self.has_jobs = False
         self.clocks: list[ArchivedRow] = []
         self.pauses: set[bytes] = set()
+        self.queues_of_tenants: set[str] = set()
         self.views: list[View] = []
+        self.tenants: list[ChosenTenant] = []
         self._saved_name = saved_name
+        self._after_digits = apps.app_prefix(saved_name)[apps.DIGITS :]
 
     def add(self, table: ArchivedTable, piece: Content, *, pauses_all: bool) -> None:
         """Note which kinds of the app's rows the piece has, and the clocks and pauses of its queues."""
         jobs = self.moved(piece, results=False)
         self.clocks += saved_clocks(table, jobs)
         self.pauses |= pauses_for(table, jobs, pauses_all=pauses_all)
+        for row in jobs.rows if isinstance(jobs, Rows) else ():
+            if row.key.endswith(tasks.TENANTS) and pause_key_of(row.key):
+                self.queues_of_tenants.add(name_of(row.key).partition(tasks.QUEUE_PREFIX.encode())[2].decode())
         self.has_jobs |= rows_in(jobs) > 0
         self.has_results |= rows_in(self.moved(piece, results=True)) > 0
 
     def find_collections(self, catalogue: SavedCatalogue) -> dict[Namespace, SavedCollection]:
-        """Return the collections by their new names, and set `views`. Raises InvalidRequest if there is no such app."""
+        """Return the collections by their new names, and set `views` and `tenants`. Raises InvalidRequest."""
         names, views = catalogue.names_in(self._saved_name)
-        if not (names or views or self.has_jobs or self.has_results):
+        for name in catalogue.tenants_of(self._saved_name):
+            saved = catalogue.find_tenant(self._saved_name, name)
+            self.tenants.append(ChosenTenant(saved, self.name, name, is_with_app=True, holds_jobs=False))
+        if not (names or views or self.tenants or self.has_jobs or self.has_results):
             raise InvalidRequest(f"the backup has no collection, job or result of an app {self._saved_name}")
         self.views = [view._replace(namespace=Namespace(self.name, view.namespace.collection)) for view in views]
         return {Namespace(self.name, name.collection): catalogue.find(name) for name in names}
 
     def moved(self, piece: Content, *, results: bool) -> Content:
         """Return the app's cached results in the piece, or else its other rows, with the keys of its new name."""
-        old, new = apps.app_prefix(self._saved_name), apps.app_prefix(self.name)
-        rows = [
-            structs.replace(row, key=new + row.key.removeprefix(old))
-            for row in (piece.rows if isinstance(piece, Rows) else [piece.row])
-            if row.key.startswith(old) and (apps.kind_of(row.key) == apps.RESULT) == results
-        ]
-        is_part = isinstance(piece, LargePart) and rows
-        return structs.replace(piece, row=rows[0]) if is_part else Rows(piece.table, tuple(rows))
+        return with_keys(piece, partial(self._new_key, results=results))
+
+    def _new_key(self, key: bytes, *, results: bool) -> bytes | None:
+        """Of the rows in partitions, only those of schedules belong to no tenant. No lease is restored."""
+        if not key.startswith(self._after_digits, apps.DIGITS):
+            return None
+        kind = apps.kind_of(key)
+        owner = (kind == apps.LAST_TICK and apps.partition_of(key)) or self._saved_name
+        old, new = apps.app_prefix(owner), apps.app_prefix(self.name + owner.removeprefix(self._saved_name))
+        is_wanted = key.startswith(old) and kind != tenants.CATALOGUE and (kind == apps.RESULT) == results
+        return new + key.removeprefix(old) if is_wanted else None
 
 
 class AppWriter:
@@ -69,19 +93,44 @@ class AppWriter:
 
     def present(self, *, replace: bool) -> list[str]:
         """Name the apps of which the cluster has something already. Without `replace`, they raise TableExists."""
-        found = [f"the app {app.name}" for app in self._saved if self._names(app) or self._has_rows(app)]
+        there = [app for app in self._saved if self._names(app) or self._has_rows(app) or self._tenants(app)]
+        found = [f"the app {app.name}" for app in there]
         if found and not replace:
-            advice = "--replace replaces its collections, jobs and results, and --as gives another name"
+            advice = "--replace replaces its collections, tenants, jobs and results, and --as gives another name"
             raise TableExists(f"the cluster has {found[0]} already", advice=advice)
         return found
 
-    def clear(self, restored: Collection[Namespace]) -> None:
-        """Delete the apps' jobs, results and views, and the collections that no `restored` one will replace."""
+    def clear(self, restored: Collection[Namespace], renew: Callable[[], None]) -> None:
+        """Delete the apps' jobs, results and views, and the collections and tenants that no saved one will replace.
+
+        It calls `renew` often, and keeps the leases in an app's own rows, which the restore of its tenants needs.
+        """
         for app in self._saved:
-            self._client.delete_range(prefix=apps.app_prefix(app.name), table=apps.TABLE)
+            if self._client.get(upkeep.app_key(app.name), table=apps.TABLE) is not None:
+                self._clear_partitions(app, renew)
+            prefix, leases = apps.app_prefix(app.name), tenants.catalogue_prefix(app.name)
+            for start, end in ((prefix, leases), (after_prefix(leases), after_prefix(prefix))):
+                self._client.delete_range(start=start, end=end, table=apps.TABLE)
             for name in self._names(app):
                 if name not in restored:
                     documents.run(self._client.ask, self._store.drop_collection(name))
+
+    def _clear_partitions(self, app: SavedApp, renew: Callable[[], None]) -> None:
+        for tenant in sorted(self._tenants(app) - {one.name for one in app.tenants}):
+            renew()
+            documents.run(self._client.ask, tenant_drops.drop(Tenant(app.name, tenant)))
+        queues = documents.run(self._client.ask, stored_queues(app.name))
+        for partition in apps.partitions(app.name):
+            self._client.delete_range(prefix=apps.app_prefix(partition) + apps.LAST_TICK, table=apps.TABLE)
+            self._client.mdelete([TaskRows(app.name, one, partition).pause_key for one in queues], table=apps.TABLE)
+
+    def pause_tenants(self) -> None:
+        """Give the partitions the pauses of their apps' queues. This must precede the switch of any tenant."""
+        for app in self._saved:
+            for rows in [TaskRows(app.name, queue) for queue in sorted(app.queues_of_tenants)]:
+                if rows.pause_key in app.pauses:
+                    documents.run(self._client.ask, pauses.pause(rows))
+                    documents.run(self._client.ask, pauses.open_to_tenants(rows))
 
     def create_views(self) -> None:
         """Create the saved views. Raises ZkvError."""
@@ -92,6 +141,11 @@ class AppWriter:
     def _names(self, app: SavedApp) -> list[Namespace]:
         listed = documents.run(self._client.ask, self._store.list_collections(app.name))
         return [name for one in listed if not is_temporary(name := Namespace(app.name, one["name"]))]
+
+    def _tenants(self, app: SavedApp) -> set[str]:
+        with suppress(NoSuchTable):
+            return {one.name for one in documents.run(self._client.ask, directory.listed(app.name))}
+        return set()
 
     def _has_rows(self, app: SavedApp) -> bool:
         with suppress(NoSuchTable):

@@ -10,8 +10,9 @@ from typing import Final
 import zkv
 from zkv.backup.format import Content, Rows
 from zkv.client.runners import run
-from zkv.core.client.memo_deletion import drop_results, drop_results_of_app
-from zkv.core.formats import apps
+from zkv.core.client.memo_deletion import drop_results, drop_results_of_app, drop_results_of_tenant
+from zkv.core.client.tenants import directory
+from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.shard.large_values.messages import StoredValue
 from zkv.errors import Conflict
 
@@ -44,6 +45,14 @@ class RestoredResults:
             run(self._client.ask, drop_results(apps.TABLE, apps.results_prefix(database), self._is_other, _ATTEMPTS))
         except Conflict:  # the app stores new results faster than the restored ones can be read
             run(self._client.ask, drop_results_of_app(database))
+
+    def delete_those_of_tenants(self, app: str) -> None:
+        """Delete the results of the app's tenants, which can be computed from its shared collections too."""
+        if self._client.get(upkeep.app_key(app), table=apps.TABLE) is None:
+            return
+        for tenant in run(self._client.ask, directory.listed(app)):
+            prefix = tenants.data_prefix(tenants.partition_of(app, tenant.name), tenant.record.id)
+            run(self._client.ask, drop_results_of_tenant(prefix))
 
     def _is_other(self, key: bytes, value: StoredValue) -> bool:
         if not self._digests:

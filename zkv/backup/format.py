@@ -5,6 +5,8 @@ msgpack, compressed by zlib. The checksum is a CRC-32 that continues from the pi
 moved piece is found, too. The first message is the Header, the last one the End. All others have rows.
 
 Version 2 can also have quotas, and large values, each as a sequence of `LargePart`. Other backups stay version 1.
+Version 3 has tenants, and ends with an EndWithTenants. Release 0.7.0 refuses it, because it would restore an app
+without its tenants. The backup of a single tenant begins with a TenantHeader.
 
 If _HAS_SIZES follows the compressed Header within its piece, each later piece ends with a PieceSize. A check of the
 backup then need not decompress the rows. The tuned settings can follow _HAS_SIZES, as a map in msgpack.
@@ -24,9 +26,11 @@ from typing import Annotated, BinaryIO, Final, NamedTuple, cast
 
 import msgspec
 from msgspec import Meta
+from msgspec.structs import replace
 
 from zkv import limits
 from zkv.core.access.rules import AnyUser, Role
+from zkv.core.formats import apps, tenants
 from zkv.core.message import Message
 from zkv.core.protocol.quotas import Quota
 from zkv.core.shard.commands import Bound, Count, Key, Value
@@ -36,6 +40,7 @@ from zkv.errors import InvalidRequest
 
 MAGIC: Final = b"zkv backup 1\n"
 MAGIC_2: Final = b"zkv backup 2\n"  # of a backup with something that release 0.2.0 cannot restore
+MAGIC_3: Final = b"zkv backup 3\n"
 _NAME: Final = b"zkv backup "
 _LEVEL: Final = 1  # of zlib; higher ones are several times slower
 _SAMPLE_BYTES: Final = 32 * 1024  # show whether to compress the rest, which takes most of the time of a backup
@@ -100,6 +105,13 @@ class HeaderWithSettings(HeaderWithQuotas, frozen=True, gc=False):
     settings: dict[str, int] = msgspec.field(default_factory=dict)
 
 
+class TenantHeader(Header, tag=10, frozen=True, gc=False):
+    """The header of a backup whose table `documents` has only the rows of one tenant. It is no backup of that table."""
+
+    app: str = ""
+    tenant: str = ""
+
+
 def extended_header(header: Header, quotas: tuple[Quota, ...], settings: dict[str, int]) -> Header:
     """Return the simplest header that has the tables and users of `header`, and these quotas and settings."""
     fields = header.created_s, header.newest, header.tables, header.access
@@ -128,6 +140,10 @@ class End(Message, tag=3, frozen=True, gc=False):
     """The last message of a backup, which shows that the file is complete. `rows` is the number of all its rows."""
 
     rows: Count
+
+
+class EndWithTenants(End, tag=11, frozen=True, gc=False):
+    """The End of a backup that has a tenant row."""
 
 
 class LargePart(Message, tag=4, frozen=True, gc=False):
@@ -164,23 +180,24 @@ NeedsRows = Callable[[ArchivedTable], bool]
 _codec = import_module("isal.isal_zlib") if find_spec("isal") else zlib
 _encode = msgspec.msgpack.Encoder().encode
 _decoder: msgspec.msgpack.Decoder[Header | Content | End] = msgspec.msgpack.Decoder(
-    Header | HeaderWithQuotas | Content | End
+    Header | HeaderWithQuotas | TenantHeader | Content | End | EndWithTenants
 )
 
 
 class ArchiveWriter:
     """Writes one backup to a stream, piece by piece. The backup is complete only after `close`.
 
-    A backup with large values needs format version 2, but the version is written before any row is known. With
-    `can_rewind`, `close` goes back and raises it. In a pipe the version stays 1, so a release without large values
-    reports such a backup as damaged.
+    Large values and tenants need later format versions, but the version is written before any row is known. With
+    `can_rewind`, `close` goes back and raises it. In a pipe the version stays, so a release that lacks the later
+    version reports such a backup as damaged.
 
     Threads compress the large pieces while the caller reads further rows. Only the caller's thread writes the stream.
     """
 
     def __init__(self, file: BinaryIO, header: Header, *, can_rewind: bool = False) -> None:
         self._can_rewind = can_rewind
-        self._has_parts = False
+        self._has_parts = self._has_tenants = False
+        self._tables = header.tables
         self.rows = 0
         self._file = file
         self._checksum = 0
@@ -190,13 +207,15 @@ class ArchiveWriter:
         if isinstance(header, HeaderWithSettings):
             suffix += _encode(header.settings)
             header = extended_header(header, header.quotas, {})
-        file.write(MAGIC_2 if isinstance(header, HeaderWithQuotas) else MAGIC)
+        file.write({HeaderWithQuotas: MAGIC_2, TenantHeader: MAGIC_3}.get(type(header), MAGIC))
         self._store(_compressed(_encode(header)) + suffix)
 
     def write(self, table: int, rows: tuple[ArchivedRow, ...]) -> None:
         """Write one piece with rows of the table that has the index `table` in the header."""
         self._write(Rows(table, rows))
         self.rows += len(rows)
+        if not self._has_tenants and self._tables[table].name == apps.TABLE:
+            self._has_tenants = any(map(tenants.is_row_key, [row.key for row in rows]))
 
     def write_part(self, part: LargePart) -> None:
         """Write the next part of a large value as one piece. The value counts in `rows` at its last part."""
@@ -204,17 +223,21 @@ class ArchiveWriter:
         self.rows += part.is_last
         self._has_parts = True
 
+    def write_piece(self, piece: Content) -> None:
+        """Write a piece of either kind."""
+        self.write_part(piece) if isinstance(piece, LargePart) else self.write(piece.table, piece.rows)
+
     def close(self) -> None:
         """Complete the backup by writing its End, and flush the stream, which stays open.
 
-        If large values were written and the stream can be rewound, this also raises the file's format version to 2.
+        If the stream can be rewound, this also raises the file's format version to what its rows need.
         """
-        self._write(End(self.rows))
+        self._write(EndWithTenants(self.rows) if self._has_tenants else End(self.rows))
         self._store_waiting(0)
         self._threads.shutdown()
-        if self._has_parts and self._can_rewind:
+        if (self._has_parts or self._has_tenants) and self._can_rewind:
             self._file.seek(0)
-            self._file.write(MAGIC_2)
+            self._file.write(MAGIC_3 if self._has_tenants else MAGIC_2)
         self._file.flush()
 
     def _write(self, message: Content | End) -> None:
@@ -260,7 +283,7 @@ def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Content]]:
 def skim_archive(file: BinaryIO, needs_rows: NeedsRows) -> tuple[Header, Iterator[Content | PieceSize]]:
     """As `read_archive`, but a piece whose rows are not needed can be a PieceSize. Its checksum is still verified."""
     magic = file.read(len(MAGIC))
-    if magic not in (MAGIC, MAGIC_2):
+    if magic not in (MAGIC, MAGIC_2, MAGIC_3):
         is_other = magic.startswith(_NAME)
         what = "the backup has another format version" if is_other else "the file is not a backup of zkv"
         advice = (
@@ -293,6 +316,13 @@ def rows_in(content: Content | PieceSize) -> int:
     if isinstance(content, PieceSize):
         return content.rows
     return len(content.rows) if isinstance(content, Rows) else int(content.is_last)
+
+
+def with_keys(piece: Content, new_key: Callable[[bytes], bytes | None]) -> Content:
+    """Return the piece with the keys that `new_key` gives its rows, and without the rows for which it gives None."""
+    old = piece.rows if isinstance(piece, Rows) else [piece.row]
+    rows = [replace(row, key=key) for row in old if (key := new_key(row.key)) is not None]
+    return replace(piece, row=rows[0]) if isinstance(piece, LargePart) and rows else Rows(piece.table, tuple(rows))
 
 
 def bytes_in(content: Content | PieceSize) -> int:

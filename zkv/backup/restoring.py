@@ -28,12 +28,16 @@ from zkv.backup.page_order import PageOrder
 from zkv.backup.queues import RestoredQueues, pauses_for, saved_clocks
 from zkv.backup.quotas import present_quotas, quotas_with_sizes, require_rights, restorable_quotas, restore_quotas
 from zkv.backup.row_writer import RowWriter
-from zkv.backup.selection import Selection
+from zkv.backup.selection import Selection, tenant_in
 from zkv.backup.staging import StagedTables
 from zkv.backup.tables import create_table, raise_versions, require_admin, require_nodes, restored_version_floor
+from zkv.backup.tenant_writer import ChosenTenant, TenantWriter
 from zkv.backup.users import has_users, restore_access
 from zkv.client import documents
-from zkv.core.client.app_start import create_documents_table
+from zkv.core.client import admin
+from zkv.core.client.app_start import AppStart, create_documents_table
+from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.formats import tenants
 from zkv.core.formats.apps import app_prefix
 from zkv.core.formats.documents import RESTORE_MARK
 from zkv.core.formats.queues import DELIMITER, PAUSED
@@ -54,6 +58,7 @@ from zkv.documents.store.operations.restores import (
 from zkv.errors import AccessDeniedError, NoSuchTable, OutOfDiskSpace, TableExists, ZkvError
 from zkv.monitoring import gateways
 from zkv.net import machine
+from zkv.net.machine import now_ms
 
 _ROWS_AT_A_TIME: Final = 100
 _STAGING_HINTS: Final[dict[type, str]] = {
@@ -69,8 +74,9 @@ class Checked(NamedTuple):
 
     `tables` maps the index of each selected table in the header to its description, under the name that it will get.
     `sizes` and `clocks` have, by that name, the size of each table and the clock rows of its queues. `source` is the
-    path or URL of the backup. `collections` includes those of `apps`. `ids` has the ids of all collections in a
-    selected table `documents`, and `pauses` the keys of the rows that pause its queues.
+    path or URL of the backup. `collections` and `tenants` include those of `apps`. `ids` has the ids of the shared
+    collections in a selected table `documents`, and `pauses` the keys of the rows that pause its queues. `has_tenants`
+    says whether any tenant is restored.
     """
 
     header: Header
@@ -84,13 +90,20 @@ class Checked(NamedTuple):
     apps: list[SavedApp]
     ids: set[bytes]
     pauses: set[bytes]
+    tenants: list[ChosenTenant]
+    has_tenants: bool
+
+    @property
+    def all_collections(self) -> list[SavedCollection]:
+        """The `collections`, and those of the `tenants`."""
+        return [*self.collections.values(), *[one for tenant in self.tenants for one in tenant.saved.collections]]
 
 
 def check(archive: Archive, selection: Selection, report: Report, *, users: bool) -> Checked:
     """Read the whole backup to verify it, and collect what a restore needs to know before it writes.
 
     `report` gets the number of rows read so far. Without `users`, the result has no users and roles. Raises
-    InvalidRequest if the backup is damaged, or lacks a selected table, collection or app.
+    InvalidRequest if the backup is damaged, or lacks a selected table, collection, app or tenant.
     """
     selection.check()
     names = {namespace_of(selection.new_name or name): namespace_of(name) for name in selection.collections}
@@ -101,6 +114,7 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
     clocks: dict[str, list[ArchivedRow]] = {name: [] for name in sizes}
     ids: set[bytes] = set()
     pauses: set[bytes] = set()
+    has_tenants = False
     for piece in pieces:
         before, passed = passed, archive.tell()
         rows += rows_in(piece)
@@ -114,7 +128,8 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
             pauses |= pauses_for(tables[piece.table], piece, pauses_all=selection.pauses_tasks)
             if tables[piece.table].name == DOCUMENTS and tables[piece.table].delimiter and isinstance(piece, Rows):
                 ids.update(filter(None, [id_in(row.key, row.value) for row in piece.rows]))
-        if (names or apps) and header.tables[piece.table].name == DOCUMENTS:
+                has_tenants = has_tenants or any(tenants.is_row_key(row.key) for row in piece.rows)
+        if (names or apps or selection.tenants) and header.tables[piece.table].name == DOCUMENTS:
             catalogue.add((row.key, row.value) for row in (piece.rows if isinstance(piece, Rows) else [piece.row]))
             for app in apps:
                 app.add(header.tables[piece.table], piece, pauses_all=selection.pauses_tasks)
@@ -123,7 +138,19 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
         collections |= app.find_collections(catalogue)
     access = header.access if users else ArchivedAccess()
     quotas = selection.quotas_of(header)
-    return Checked(header, tables, collections, quotas, access, sizes, archive.name, clocks, apps, ids, pauses)
+    chosen = _single_tenants(selection, catalogue) + [tenant for app in apps for tenant in app.tenants]
+    has_tenants |= bool(chosen)
+    return Checked(
+        header, tables, collections, quotas, access, sizes, archive.name, clocks, apps, ids, pauses, chosen, has_tenants
+    )
+
+
+def _single_tenants(selection: Selection, catalogue: SavedCatalogue) -> list[ChosenTenant]:
+    holds_jobs = True if selection.pauses_tasks else None
+    return [
+        ChosenTenant(catalogue.find_tenant(app, name), app, selection.new_name or name, False, holds_jobs)
+        for app, name in dict.fromkeys(map(tenant_in, selection.tenants))
+    ]
 
 
 def _needs_rows(table: ArchivedTable) -> bool:
@@ -150,8 +177,8 @@ class Restore:
     `why_drops_first` has the reason, and the old tables are dropped before the first row is written. Everything that
     can be refused then comes before the first drop, and a later error says which tables are lost.
 
-    `replaced` names the tables, apps and collections that will lose their rows. `skipped` names the tables whose saved
-    quotas will not be set.
+    `replaced` names the tables, apps, tenants and collections that will lose their rows. `skipped` names the tables
+    whose saved quotas will not be set.
     """
 
     def __init__(self, client: zkv.Client, checked: Checked, timeout_s: float, *, replace: bool) -> None:
@@ -165,12 +192,14 @@ class Restore:
             raise TableExists(what, advice="--replace replaces them")
         self._collections = CollectionWriter(client, checked.collections)
         self._apps = AppWriter(client, checked.apps)
+        self._tenants = TenantWriter(client, checked.tenants)
         self._results = RestoredResults(client)
         self._queues = RestoredQueues(client)
         self._quotas = restorable_quotas(client, checked.quotas, {table.name for table in checked.tables.values()})
         self.replaced = [
             *self._dropped,
             *self._apps.present(replace=replace),
+            *self._tenants.present(replace=replace),
             *self._collections.present(replace=replace),
         ]
         require_nodes(client, [one for one in checked.tables.values() if one.name not in self._usable], timeout_s)
@@ -189,15 +218,17 @@ class Restore:
 
     def _require_no_obstacles(self) -> None:
         client, sizes = self._client, self._checked.sizes
+        if self._checked.has_tenants:
+            client.ask(admin.require_tenants()).result()
         lifted = {quota.name for quota in self._quotas}
         kept = {name for name in sizes if name not in lifted and (name in self._usable or is_redis_database(name))}
         quotas = present_quotas(client, self._timeout_s) if kept else []
         obstacles.require_quotas([quota for quota in quotas if quota.name in kept], sizes)
         if self.replaced:
-            shared = [DOCUMENTS] if self._checked.collections or self._checked.apps else []
+            shared = [DOCUMENTS] if self._checked.collections or self._checked.apps or self._checked.tenants else []
             obstacles.require_majorities(client.shard_map(), obstacles.node_statuses(client), self._dropped + shared)
-        if self._dropped and self._checked.collections:
-            size = sum([saved.size for saved in self._checked.collections.values()])
+        if self._dropped and (collections := self._checked.all_collections):
+            size = sum([saved.size for saved in collections])
             obstacles.require_room_for_collections(quotas_with_sizes(client, self._timeout_s), size)
 
     def _choose_way(self, staged: StagedTables) -> None:
@@ -233,6 +264,8 @@ class Restore:
                 self._client.ask(create_documents_table(machine.random)).result()
             self._client.get(b"/", table=DOCUMENTS)  # waits until the map has the table
             raise_versions(self._client, DOCUMENTS, floor, self._timeout_s)
+        for tenant in self._checked.tenants[:1]:  # creates the table if it is missing
+            documents.run(self._client.ask, AppStart(tenant.app, self._timeout_s, now_ms, machine.random).steps())
         if self._staged is None:
             self._prepare_in_place(floor)
             return
@@ -292,8 +325,8 @@ class Restore:
         writer.staged_names = {} if self._staged is None else self._staged.names
         writer.whole_tables = {table.name for table in self._checked.tables.values()}
         self._pause(writer, self._checked.pauses)
-        with self._collections.temporary():
-            for table, piece in self._selected(archive, writer):
+        with self._collections.temporary(), self._tenants.loading():
+            for table, piece in self._selected(archive, writer, with_jobs=True):
                 self._write_piece(writer, table, order.split(table.name, piece)[0], last)
                 rows += rows_in(piece)
                 report(rows)
@@ -305,14 +338,19 @@ class Restore:
                 catalogue = [ArchivedRow(key, value, 0, ttl_ms) for key, value, ttl_ms in rows_to_restore(last)]
                 self._write_all(writer, DOCUMENTS, catalogue)
             if self._replace and not writer.stops:
-                self._apps.clear(self._checked.collections)
+                self._apps.clear(self._checked.collections, self._renew)
             rows += self._write_apps(archive, writer, results=True)
             if not writer.stops:
                 self._show(last)
         rows += self._write_apps(archive, writer, results=False)
         if not writer.stops:
             self._complete()
-        return rows
+        return rows + self._tenants.job_rows
+
+    @property
+    def held_tenants(self) -> list[Tenant]:
+        """The restored tenants whose jobs wait for a release."""
+        return self._tenants.held
 
     def _write_apps(self, archive: Archive, writer: RowWriter, *, results: bool) -> int:
         """Read the backup again, write the selected apps' cached results or else their jobs, and count these rows.
@@ -342,7 +380,9 @@ class Restore:
 
     def _show(self, catalogue: list[SavedRow]) -> None:
         """Show the written tables and collections to clients, and delete the cached results that this outdates."""
-        databases = {name.database for name in self._checked.collections} | {app.name for app in self._checked.apps}
+        apps = {app.name for app in self._checked.apps}
+        shared = {name.database for name in self._checked.collections}
+        databases = shared | apps | {tenant.app for tenant in self._checked.tenants}
         if self._staged is None:
             documents.run(self._client.ask, restore_catalogue(catalogue, documents.environment))
             if self._checked.ids:
@@ -353,9 +393,13 @@ class Restore:
         try:
             self._collections.finish(replace=self._replace)
             self._apps.create_views()
+            self._apps.pause_tenants()
+            self._tenants.finish(replace=self._replace)
         finally:
             for database in sorted(databases):
                 self._results.delete_others(database)
+            for database in sorted(shared - apps):
+                self._results.delete_those_of_tenants(database)
 
     def _complete(self) -> None:
         """Set the quotas and then the users, which can change the password or the rights of this client."""
@@ -370,7 +414,8 @@ class Restore:
         The text names the backup's file, because the newest backup of the location may be another one by then.
         """
         if not self._checked.tables and not self._checked.apps:
-            return "each collection is restored or unchanged: repeat the command"
+            parts = "collection and tenant" if self._checked.tenants else "collection"
+            return f"each {parts} is restored or unchanged: repeat the command"
         state = "no table was dropped, but the restore is incomplete"
         if self._staged is not None:
             state = self._staged_state(self._staged)
@@ -388,21 +433,35 @@ class Restore:
             return f"all rows are loaded, and the cluster finishes a switch that has begun, but {rest}"
         return f"no table was changed{', but the users are restored' if self._has_restored_users else ''}"
 
+    def _renew(self) -> None:
+        self._collections.renew()
+        self._tenants.renew()
+
     def _pieces(self, archive: Archive, writer: RowWriter) -> Iterator[Content]:
         for piece in archive.read()[1]:
-            self._collections.renew()
+            self._renew()
             writer.keep_up()
             if writer.stops:
                 return
             yield piece
 
-    def _selected(self, archive: Archive, writer: RowWriter) -> Iterator[tuple[ArchivedTable, Content]]:
-        """Yield the selected pieces of the backup with their tables, under their new names, until the writer stops."""
+    def _selected(
+        self, archive: Archive, writer: RowWriter, *, with_jobs: bool = False
+    ) -> Iterator[tuple[ArchivedTable, Content]]:
+        """Yield the selected pieces of the backup with their tables, under their new names, until the writer stops.
+
+        `with_jobs`: also write the jobs of the selected tenants.
+        """
         for piece in self._pieces(archive, writer):
             if (table := self._checked.tables.get(piece.table)) is not None:
                 yield table, piece
-            elif self._checked.collections and (saved := self._checked.header.tables[piece.table]).name == DOCUMENTS:
-                yield saved, self._collections.moved(piece)
+            elif (saved := self._checked.header.tables[piece.table]).name == DOCUMENTS:
+                if self._checked.collections:
+                    yield saved, self._collections.moved(piece)
+                if self._checked.tenants:
+                    yield saved, self._tenants.moved(piece)
+                if self._checked.tenants and with_jobs:
+                    self._tenants.write_jobs(piece)
 
     def _write_all(self, writer: RowWriter, table: str, rows: list[ArchivedRow]) -> None:
         for start in range(0, len(rows), _ROWS_AT_A_TIME):

@@ -7,10 +7,14 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from typing import BinaryIO
 
+from msgspec.structs import replace
+
 import zkv
 from zkv.backup.format import ArchivedRow, ArchivedTable, ArchiveWriter, Content, Header, LargePart, Rows
 from zkv.client.large_pieces import pieces_of
 from zkv.client.snapshots import Snapshot, pages_with_headers
+from zkv.core.client.large_values.reads import read_range
+from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.snapshot_requests import SnapshotEntry
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.errors import SnapshotGone, ValueReplaced
@@ -21,7 +25,7 @@ def write_archive(file: BinaryIO, header: Header, pieces: Iterator[Content], rep
     is_own = file is not getattr(sys.stdout, "buffer", None)  # the shell may have opened stdout to append
     writer = ArchiveWriter(file, header, can_rewind=is_own and file.seekable())
     for piece in pieces:
-        writer.write_part(piece) if isinstance(piece, LargePart) else writer.write(piece.table, piece.rows)
+        writer.write_piece(piece)
         report(writer.rows)
     writer.close()
     return writer.rows
@@ -45,6 +49,18 @@ def _parts(client: zkv.Client, place: int, table: str, entry: SnapshotEntry, val
             yield LargePart(place, archived_row(entry, piece), number * value.piece_bytes, value.size)
     except ValueReplaced as error:
         raise SnapshotGone("another leader has deleted a large value of this snapshot") from error
+
+
+def read_parts(
+    place: int, table: str, row: ArchivedRow, value: LargeValue, write: Callable[[LargePart], object]
+) -> Steps[None]:
+    """Read a large value of an open snapshot, and pass each part to `write`, with the other fields of `row`."""
+    for start in range(0, value.size, value.piece_bytes):
+        try:
+            piece = yield from read_range(row.key, value, start, start + value.piece_bytes, table=table)
+        except ValueReplaced as error:
+            raise SnapshotGone("another leader has deleted a large value of this snapshot") from error
+        write(LargePart(place, replace(row, value=piece), start, value.size))
 
 
 def archived_row(entry: SnapshotEntry, value: bytes) -> ArchivedRow:

@@ -1,13 +1,16 @@
 """Which tables of a backup are restored, and under which names."""
 
+import shlex
 from collections.abc import Sequence
 from typing import NamedTuple
 
 from msgspec import structs
 
-from zkv.backup.format import ArchivedTable, Header, HeaderWithQuotas
+from zkv.backup.format import ArchivedTable, Header, HeaderWithQuotas, TenantHeader
+from zkv.client.tenants.context import name_text
 from zkv.core.client import admin
 from zkv.core.client.app_start import require_app_name
+from zkv.core.formats import tenants
 from zkv.core.formats.redis import is_redis_database
 from zkv.core.formats.tables import is_of_gateways
 from zkv.core.protocol.quotas import Quota
@@ -17,10 +20,10 @@ from zkv.errors import InvalidRequest
 
 
 class Selection(NamedTuple):
-    """What the user has chosen to restore, by `--table`, `--collection`, `--app` and `--as`.
+    """What the user has chosen to restore, by `--table`, `--collection`, `--app`, `--tenant` and `--as`.
 
-    If nothing is named, the whole backup is selected. `new_name` is allowed only with a single table, collection or
-    app, which it renames. With `pauses_tasks`, the restored queues of tasks are paused.
+    If nothing is named, the whole backup is selected. `new_name` is allowed only with a single table, collection, app
+    or tenant, which it renames. With `pauses_tasks`, the restored queues of tasks are paused.
     """
 
     tables: Sequence[str] = ()
@@ -28,20 +31,24 @@ class Selection(NamedTuple):
     new_name: str | None = None
     apps: Sequence[str] = ()
     pauses_tasks: bool = False
+    tenants: Sequence[str] = ()
 
     @property
     def is_all(self) -> bool:
-        """Whether the whole backup is selected, because no table, collection or app is named."""
-        return not (self.tables or self.collections or self.apps)
+        """Whether the whole backup is selected, because nothing is named."""
+        return not (self.tables or self.collections or self.apps or self.tenants)
 
     def check(self) -> None:
         """Raise InvalidRequest if the options contradict each other, or if the new name of a table is not allowed."""
-        if (self.collections or self.apps) and DOCUMENTS in self.tables:
+        parts = [*self.collections, *self.apps, *self.tenants]
+        if parts and DOCUMENTS in self.tables:
             what = f"the table {DOCUMENTS} has all collections and apps"
-            raise InvalidRequest(what, advice=f"give either --table {DOCUMENTS}, or --collection and --app")
-        if self.new_name is not None and len(self.tables) + len(self.collections) + len(self.apps) != 1:
-            raise InvalidRequest("--as is the new name of one table", advice="give one --table, --collection or --app")
-        if self.pauses_tasks and not (self.is_all or self.apps or DOCUMENTS in self.tables):
+            raise InvalidRequest(what, advice=f"give either --table {DOCUMENTS}, or --collection, --app and --tenant")
+        if self.new_name is not None and len(self.tables) + len(parts) != 1:
+            advice = "give one --table, --collection, --app or --tenant"
+            raise InvalidRequest("--as is the new name of one table", advice=advice)
+        self._check_tenants()
+        if self.pauses_tasks and not (self.is_all or self.apps or self.tenants or DOCUMENTS in self.tables):
             raise InvalidRequest(
                 "--pause-tasks pauses only restored queues", advice="add --app, or use `zkv queues pause`"
             )
@@ -51,11 +58,25 @@ class Selection(NamedTuple):
         if self.new_name is not None and self.tables:
             _check_new_name(self.tables[0], self.new_name)
 
+    def _check_tenants(self) -> None:
+        for app, name in map(tenant_in, self.tenants):
+            name_text(name if self.new_name is None else self.new_name)
+            if app in self.apps:
+                raise InvalidRequest(f"--app {app} includes its tenants", advice="give either --app or --tenant")
+        for name in self.collections:
+            if tenants.tenant_of((self.new_name or name).partition(".")[0]):
+                advice = "restore the tenant by --tenant, or the collection into another database by --as"
+                raise InvalidRequest("a single collection cannot be restored into a tenant", advice=advice)
+
     def tables_of(self, header: Header) -> dict[int, ArchivedTable]:
         """Return the selected tables under their new names, by their index in the header.
 
-        Raises InvalidRequest if the backup lacks a selected table.
+        Raises InvalidRequest if the backup lacks a selected table, or has only a tenant of it.
         """
+        if isinstance(header, TenantHeader) and (self.is_all or self.tables or self.apps):
+            option = shlex.quote(f"{header.app}/{header.tenant}")
+            what = f"the backup has only the tenant {header.tenant!r} of app {header.app}"
+            raise InvalidRequest(what, advice=f"restore it by --tenant {option}")
         names = [table.name for table in header.tables]
         if missing := [name for name in self.tables if name not in names]:
             hint = "; a collection needs --collection" if DOCUMENTS in names and "." in missing[0] else ""
@@ -71,6 +92,15 @@ class Selection(NamedTuple):
         saved = header.quotas if isinstance(header, HeaderWithQuotas) else ()
         chosen = [quota for quota in saved if self.is_all or quota.name in self.tables]
         return [structs.replace(quota, name=self.new_name or quota.name) for quota in chosen]
+
+
+def tenant_in(option: str) -> tuple[str, str]:
+    """Split APP/NAME at its first "/". Raises InvalidRequest."""
+    app, slash, name = option.partition("/")
+    if not slash:
+        raise InvalidRequest(f"{option!r} is not a tenant of an app", advice="write APP/NAME, such as billing/acme")
+    require_app_name(app)
+    return app, name_text(name)
 
 
 def _check_new_name(old: str, new: str) -> None:

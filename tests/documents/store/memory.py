@@ -220,6 +220,8 @@ class MemoryStore:
             raws = [_packed(*self.rows[key]) if key in self.rows else None for key in request.items]
             absent = (key for key in request.items if key not in self.rows)
             reply = self.stamped(self.deletions.last_of(absent)) if request.level & STAMPED else REPLY
+            if request.single:
+                return request.convert(raws[0], reply)
             return dict(zip(request.items, request.convert(raws, reply), strict=True))
         if request.kind == WATCH:
             return self._changes_page(request.items[0], _CHANGES_MAX)

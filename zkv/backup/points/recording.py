@@ -4,14 +4,13 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, suppress
 from typing import BinaryIO, Final, NamedTuple
 
-from zkv.backup.format import ArchivedRow, ArchivedTable, ArchiveWriter, Header, LargePart
+from zkv.backup.format import ArchivedRow, ArchivedTable, ArchiveWriter, Header
 from zkv.backup.names import backup_name
 from zkv.backup.points.segment import Point, begin_segment, deleted_row
 from zkv.backup.points.timeline import NO_PARENT, PointName
-from zkv.backup.saving import archived_row
+from zkv.backup.saving import archived_row, read_parts
 from zkv.backup.tables import archived_table
 from zkv.core.client import admin
-from zkv.core.client.large_values.reads import read_range
 from zkv.core.client.steps import Steps, Together, result_of
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import (
@@ -25,7 +24,7 @@ from zkv.core.client.transactions.snapshot_requests import (
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.staged_names import staged
-from zkv.errors import NoSuchTable, SnapshotGone, Unavailable, ValueReplaced, ZkvError
+from zkv.errors import NoSuchTable, Unavailable, ZkvError
 
 _SHARDS_AT_A_TIME: Final = 16  # each with a page of up to 1 MiB
 _WHOLE_AT_A_TIME: Final = 4  # so that shards are released early, and a restore finds few sorted runs
@@ -164,8 +163,9 @@ def _add_entries(shard: _Shard, entries: Iterable[SnapshotEntry], writer: Archiv
     rows: list[ArchivedRow] = []
     size = 0
     for entry in entries:
-        if type(entry.value) is not bytes:
-            yield from _add_large(shard, entry, entry.value, writer)
+        value: StoredValue = entry.value
+        if isinstance(value, LargeValue):
+            yield from read_parts(shard.place, shard.table, archived_row(entry, b""), value, writer.write_part)
             continue
         rows.append(deleted_row(entry.key) if entry.ttl_s == 0 else archived_row(entry, entry.value))
         size += len(entry.key) + len(entry.value)
@@ -174,13 +174,3 @@ def _add_entries(shard: _Shard, entries: Iterable[SnapshotEntry], writer: Archiv
             rows, size = [], 0
     if rows:
         writer.write(shard.place, tuple(rows))
-
-
-def _add_large(shard: _Shard, entry: SnapshotEntry, value: StoredValue, writer: ArchiveWriter) -> Steps[None]:
-    assert isinstance(value, LargeValue)
-    for start in range(0, value.size, value.piece_bytes):
-        try:
-            piece = yield from read_range(entry.key, value, start, start + value.piece_bytes, table=shard.table)
-        except ValueReplaced as error:
-            raise SnapshotGone("another leader has deleted a large value of this snapshot") from error
-        writer.write_part(LargePart(shard.place, archived_row(entry, piece), start, value.size))

@@ -9,7 +9,7 @@ import typer
 
 import zkv
 from zkv.backup.encryption import Keys, encrypting, load_keys
-from zkv.backup.format import ArchivedAccess, Header, extended_header
+from zkv.backup.format import ArchivedAccess, ArchiveWriter, Content, Header, extended_header
 from zkv.backup.last_success import record_success, reporting_failure
 from zkv.backup.locations import Location, is_location, locate
 from zkv.backup.names import backup_name
@@ -18,7 +18,9 @@ from zkv.backup.owners.marks import Label, cluster_name
 from zkv.backup.quotas import archived_quotas
 from zkv.backup.retention import Policy, prune
 from zkv.backup.saving import contents, write_archive
+from zkv.backup.selection import tenant_in
 from zkv.backup.tables import archived_table
+from zkv.backup.tenant_saving import header_for, save_tenant
 from zkv.backup.tuned_settings import archived_settings
 from zkv.backup.users import archived_access
 from zkv.cli import options as o
@@ -26,7 +28,9 @@ from zkv.cli.backups import backup_options as b
 from zkv.cli.backups.damage_notes import noting_damage
 from zkv.cli.file_progress import progress
 from zkv.cli.render import data_output, note, print_json
+from zkv.client.runners import run
 from zkv.client.snapshots import Snapshot, with_spares
+from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.protocol.backups import JOB_FAILED
 from zkv.errors import InvalidRequest
 
@@ -39,6 +43,9 @@ def backup(
         ),
     ],
     table: b.TablesOption = None,
+    tenant: Annotated[
+        str | None, typer.Option("--tenant", metavar="APP/NAME", help="Only this tenant's collections and jobs.")
+    ] = None,
     users: b.UsersOption = None,
     encryption_key: b.KeyOption = None,
     keep: b.KeepOption = None,
@@ -55,8 +62,15 @@ def backup(
 
     Example: zkv backup monday.zkv
     Example: zkv backup backups/ --keep 7
+    Example: zkv backup acme.zkv --tenant billing/acme
     """
     policy, chosen = b.policy_of(keep, keep_for), sorted(set(table or ()))
+    if tenant is not None:
+        if chosen or users or policy is not None or adopt:
+            what = "--tenant excludes --table, --users, --keep, --keep-for and --adopt"
+            raise InvalidRequest(what, advice="leave them out")
+        _backup_tenant(path, Tenant(*tenant_in(tenant)), load_keys(encryption_key), address, timeout, as_json=as_json)
+        return
     is_job = not chosen and path != "-" and (policy is not None or is_location(path))
     with ExitStack() as job:
         if is_job:
@@ -92,6 +106,28 @@ def backup(
     else:
         also = f"; {b.counted(len(deleted), 'older backup')} deleted" if deleted else ""
         note(f"{b.summary(rows, tables, names)} saved{'' if location is None else f' to {path}'}{also}")
+
+
+def _backup_tenant(path: str, tenant: Tenant, keys: Keys, address: str, timeout_s: float, *, as_json: bool) -> None:
+    """Save one tenant. It counts as no backup of the cluster, so it gets no place in a location and no metric."""
+    location, name = (None, path) if path == "-" else locate(path, keys)
+    if not name:
+        raise InvalidRequest("the backup of a tenant needs a name", advice="give a file, or s3://BUCKET/NAME.zkv")
+    target = _stdout(keys) if location is None else location.writing(name)
+    with o.connected(address, timeout_s) as client, target as file, progress("rows saved", None, None) as report:
+        writer = ArchiveWriter(file, header_for(tenant, int(time.time())))
+
+        def write(piece: Content) -> None:
+            writer.write_piece(piece)
+            report(writer.rows)
+
+        run(client.ask, save_tenant(tenant, write))
+        writer.close()
+    tenants = [f"{tenant.app}/{tenant.name}"]
+    if as_json and location is not None:
+        print_json({"file": path, "tables": [], "rows": writer.rows, "users": [], "tenants": tenants})
+    else:
+        note(f"{b.summary(writer.rows, [], [], tenants=tenants)} saved{'' if location is None else f' to {path}'}")
 
 
 def _check_options(name: str, policy: Policy | None, chosen: Sequence[str], *, adopt: bool) -> None:

@@ -54,13 +54,18 @@ def note_refused(pruned: Pruned) -> None:
 
 
 def summary(
-    rows: int, tables: Sequence[str], users: Sequence[str], collections: Sequence[str] = (), apps: Sequence[str] = ()
+    rows: int,
+    tables: Sequence[str],
+    users: Sequence[str],
+    collections: Sequence[str] = (),
+    apps: Sequence[str] = (),
+    tenants: Sequence[str] = (),
 ) -> str:
     """Describe the content of a backup, such as "2 rows of 1 table and 3 users"."""
-    parts = [counted(len(tables), "table")] if tables or not (collections or apps) else []
+    parts = [counted(len(tables), "table")] if tables or not (collections or apps or tenants) else []
     parts += [
         counted(len(names), noun)
-        for names, noun in ((apps, "app"), (collections, "collection"), (users, "user"))
+        for names, noun in ((apps, "app"), (tenants, "tenant"), (collections, "collection"), (users, "user"))
         if names
     ]
     return f"{counted(rows, 'row')} of {' and '.join(parts)}"

@@ -9,6 +9,7 @@ import typer
 
 from zkv.backup.archives import Archive, stored_archive, unless_deleted
 from zkv.backup.encryption import is_encrypted, load_keys, new_key
+from zkv.backup.format import TenantHeader
 from zkv.backup.locations import Location, locate
 from zkv.backup.names import Backup, backups_in, log_prefix
 from zkv.backup.owners.inventory import Inventory
@@ -140,12 +141,14 @@ def _verified(archive: Archive, location: Location | None) -> Verified:
 def _show_verified(archive: Archive, verified: Verified, *, as_json: bool) -> None:
     header, tables, points = verified
     users, created, rows = [user.name for user in header.access.users], _time(header.created_s), sum(tables.values())
+    tenants = [f"{header.app}/{header.tenant}"] if isinstance(header, TenantHeader) else []
     if as_json:
-        log = {"points": points} if points else {}
+        log: dict[str, object] = ({"points": points} if points else {}) | ({"tenants": tenants} if tenants else {})
         print_json({"file": archive.name, "created": created, "tables": tables, "rows": rows, "users": users, **log})
         return
     show_table(("table", "rows"), tables.items())
-    print(f"{archive.name} is intact: {b.summary(rows, list(tables), users)}, saved at {created}")
+    content = b.summary(rows, [] if tenants else list(tables), users, tenants=tenants)
+    print(f"{archive.name} is intact: {content}, saved at {created}")
     if points:
         print(f"its log is intact: {b.counted(points, 'point')}")
 

@@ -26,6 +26,7 @@ from zkv.cli.file_progress import progress
 from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import is_terminal, note, print_json
 from zkv.client.callback_client import CallbackClient
+from zkv.core.formats.apps import partition_of
 from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, tune_malloc
 
 
@@ -40,10 +41,15 @@ def restore(
     ] = None,
     app: Annotated[
         list[str] | None,
-        typer.Option("--app", metavar="NAME", help="Only this app's collections, jobs and results; can be repeated."),
+        typer.Option("--app", metavar="NAME", help="Only this app, with its jobs and tenants; can be repeated."),
+    ] = None,
+    tenant: Annotated[
+        list[str] | None,
+        typer.Option("--tenant", metavar="APP/NAME", help="Only this tenant's collections and jobs; can be repeated."),
     ] = None,
     new_name: Annotated[
-        str | None, typer.Option("--as", metavar="NAME", help="Another name for the one table, collection or app.")
+        str | None,
+        typer.Option("--as", metavar="NAME", help="Another name for the one table, collection, app or tenant."),
     ] = None,
     replace: Annotated[
         bool, typer.Option("--replace", help="Replace tables, users and roles of the same names, with all rows.")
@@ -67,8 +73,9 @@ def restore(
 
     Example: zkv restore monday.zkv
     Example: zkv restore backups/ --table orders --as old-orders
+    Example: zkv restore backups/ --tenant billing/acme --to 14:05 --as acme-before
     """
-    selection = Selection(table or (), collection or (), new_name, app or (), pause_tasks)
+    selection = Selection(table or (), collection or (), new_name, app or (), pause_tasks, tenant or ())
     selection.check()
     tune_malloc(SERVER_MMAP_THRESHOLD_BYTES)  # so that each piece reuses the memory of the last
     source = Source(path, load_keys(encryption_key), cluster)
@@ -116,7 +123,7 @@ def restore_archive(
         job = Restore(client, checked, timeout_s, replace=replace)
         for name in job.skipped:
             note(f"zkv: the quota of {name} is not restored: the table has rows, and is not in the backup")
-        for saved in [one.collection for one in checked.collections.values()]:
+        for saved in [one.collection for one in checked.all_collections]:
             for name in [index.name for index in saved.indexes if not index.is_ready]:
                 note(f"zkv: the index {name} of {saved.namespace} is not restored: it was still being built")
         if job.why_drops_first:
@@ -131,18 +138,23 @@ def restore_archive(
         job.restore_users()
         with job.running():
             rows = _write(job, archive, address, timeout_s)
-    if paused := len(checked.pauses.union(*[app.pauses for app in checked.apps])):
+    pauses = checked.pauses.union(*[app.pauses for app in checked.apps])
+    if paused := len([key for key in pauses if not partition_of(key)]):  # partitions have copies
         note(f"zkv: paused queues of tasks: {paused}; `zkv queues --table documents` lists them")
+    for one in job.held_tenants:
+        release = f"`app.tenants.release_jobs({one.name!r})`"
+        note(f"zkv: the tenant {one.name!r} of app {one.app} runs no jobs until {release}")
     if adopted is not None:
         after_restore(adopted, cluster, note)
     tables, names = [one.name for one in checked.tables.values()], [user.name for user in checked.access.users]
-    collections = [*map(str, checked.collections)]
+    collections, apps = [*map(str, checked.collections)], [app.name for app in checked.apps]
+    tenants = [f"{one.app}/{one.name}" for one in checked.tenants]
     if as_json:
-        also = {"collections": collections} if collections else {}
-        also |= {"apps": [app.name for app in checked.apps]} if checked.apps else {}
+        parts = {"collections": collections, "apps": apps, "tenants": tenants}
+        also = {kind: some for kind, some in parts.items() if some}
         print_json({"file": archive.name, "tables": tables, "rows": rows, "users": names, **also})
     else:
-        note(f"{b.summary(rows, tables, names, collections, [app.name for app in checked.apps])} restored")
+        note(f"{b.summary(rows, tables, names, collections, apps, tenants)} restored")
 
 
 def _confirm(job: Restore, checked: Checked) -> None:

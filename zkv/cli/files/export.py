@@ -15,7 +15,7 @@ from zkv.cli.files.import_documents import collection_of
 from zkv.cli.files.import_rows import TIMEOUT_S, FileFormat, row_format
 from zkv.cli.render import note
 from zkv.core.client.scan import Scan
-from zkv.core.formats import apps
+from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.formats.queues import LEASE
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.errors import ConditionFailed, InvalidRequest
@@ -144,8 +144,11 @@ def _rows(client: zkv.Client, scan: Scan) -> Iterator[tuple[bytes, StoredValue]]
 
 def _must_expire(key: bytes) -> bool:
     """Whether this is a cached result or a lease of an app. An export has no TTLs, so its import would last forever."""
-    kind = apps.kind_of(key)
-    return kind == apps.RESULT or (kind == apps.QUEUE and key.endswith(LEASE))
+    kind, prefix = apps.kind_of(key), tenants.data_prefix_of(key)
+    is_tenants_result = prefix != b"" and key.startswith(apps.RESULT, len(prefix))
+    if kind == apps.RESULT or is_tenants_result or tenants.in_catalogue(key).startswith(upkeep.LEASE):
+        return True
+    return kind == apps.QUEUE and key.endswith(LEASE)
 
 
 def _lines(client: zkv.Client, table: str, form: Format, rows: Iterable[tuple[bytes, StoredValue]]) -> Iterator[bytes]:

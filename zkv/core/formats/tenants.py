@@ -33,6 +33,7 @@ _APP: Final = rb"[0-9a-f]{%d}\.%b\." % (apps.DIGITS, apps.NAME_PATTERN.encode())
 PREFIX_PATTERN: Final = _APP + rb"t\.[0-9a-f]{%d}\." % ID_DIGITS
 CATALOGUE_PATTERN: Final = _APP + rb"c\./"
 _PREFIX: Final = re.compile(PREFIX_PATTERN)
+_CATALOGUE: Final = re.compile(CATALOGUE_PATTERN)
 _APP_NAME: Final = re.compile(apps.NAME_PATTERN)
 _DATABASE_MAX: Final = 64 + 3 * limits.TENANT_NAME_BYTES_MAX  # characters; the cache keeps no longer text
 _ESCAPED: Final = re.compile(r'[\x00-\x20\x7f/\\."$*<>:|?%]')
@@ -91,6 +92,22 @@ def rows_prefix(partition: str) -> bytes:
 def row_key(app: str, name: str) -> bytes:
     """The key of a tenant row."""
     return rows_prefix(partition_of(app, name)) + name.encode()
+
+
+def in_catalogue(key: bytes) -> bytes:
+    """What follows the "/" in a key of a partition's catalogue, or b"" for any other key."""
+    found = _CATALOGUE.match(key)
+    return key[found.end() :] if found else b""
+
+
+def is_row_key(key: bytes) -> bool:
+    """Whether this is the key of a tenant row."""
+    return b"./" + TENANT_ROW in key and in_catalogue(key).startswith(TENANT_ROW)
+
+
+def named_by(key: bytes) -> tuple[str, str]:
+    """The app and the name in the key of a tenant row."""
+    return apps.app_of(key), in_catalogue(key).removeprefix(TENANT_ROW).decode()
 
 
 def data_prefix(partition: str, tenant_id: str) -> bytes:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from zkv.core.access.rules import Right
+from zkv.core.client.queues.settings import Surroundings
 from zkv.documents.store.catalogue.access_rights import ALL
 from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.rotation import Rotation
@@ -20,6 +21,7 @@ from zkv.documents.store.operations import (
 )
 from zkv.documents.store.operations.collection_restores import CollectionRestore, SavedCollection
 from zkv.documents.store.operations.expiry_schedule import ExpirySchedule
+from zkv.documents.store.operations.tenant_restores import Loading, new_loading
 from zkv.documents.store.spreading import cut_requests, shard_collection_command
 from zkv.documents.store.spreading.distribution import ShardPart, distribution
 from zkv.documents.store.writing.text_marks import renew_marks
@@ -35,6 +37,10 @@ class Administration:
     def restore_of(self, saved: SavedCollection, target: Namespace) -> CollectionRestore:
         """Return the object whose steps restore a backup's collection as `target`. Nothing is written yet."""
         return CollectionRestore(self._state, saved, target)
+
+    def loading(self, app: str, around: Surroundings) -> Loading:
+        """Return what each TenantRestore into this app needs. Nothing is written yet."""
+        return new_loading(self._state, around, app)
 
     def expire(self, schedule: ExpirySchedule | None = None) -> Steps[int]:
         """Run the next round of `schedule`, or the first of a new one. Returns the number of deleted documents."""

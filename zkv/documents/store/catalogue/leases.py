@@ -25,9 +25,9 @@ _RENEWALS: Final = 5  # within the time of one lease
 class Lease:
     """One client's access to the lease on the work with this name. It lasts `ttl_ms`, by default LEASE_MS."""
 
-    def __init__(self, state: StoreState, name: bytes, ttl_ms: int = 0) -> None:
+    def __init__(self, state: StoreState, name: bytes, ttl_ms: int = 0, *, prefix: bytes = CATALOGUE_LEASES) -> None:
         self._state = state
-        self._key = CATALOGUE_LEASES + name
+        self._key = prefix + name
         self._ttl_ms = ttl_ms or limits.LEASE_MS
         self._version = 0  # of the row that this client has written; 0 without the lease
         self._renewed_ms = 0

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from zkv.core.formats import collection_ids
+from zkv.core.formats import collection_ids, tenants
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Put, PutIf
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES
@@ -23,43 +23,72 @@ from zkv.documents.store.catalogue.unused_ids import unused_id_checks
 from zkv.documents.store.catalogue.view import VIEW_ON, View
 from zkv.documents.store.layout import keys as k
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.collection import Collection, Namespace, decode_name_row, encode_name_row, with_indexes
+from zkv.documents.store.layout.collection import (
+    Collection,
+    Index,
+    Namespace,
+    decode_name_row,
+    encode_name_row,
+    with_indexes,
+)
 from zkv.documents.store.layout.large_values import is_of_session
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import InvalidRequest
 
 # The new collection has its own index rows and marks, and no history. Only ready indexes keep their entries.
-_LEFT_OUT: Final = (
-    k.INDEXES,
-    k.HAS_ROOT,
-    k.DESCRIPTION,
-    k.COPIES,
-    k.NOTES,
-    k.RENAMED,
-    k.BUILD,
-    k.MOVES,
-    k.ENTRY,
-    k.UNIQUE_ENTRY,
-)
+_HISTORY: Final = (k.DESCRIPTION, k.COPIES, k.NOTES, k.RENAMED, k.MOVES)
+_LEFT_OUT: Final = (*_HISTORY, k.INDEXES, k.HAS_ROOT, k.BUILD, k.ENTRY, k.UNIQUE_ENTRY)
 _NAMES_SHOWN: Final = 20
+
+
+def is_history(key: bytes) -> bool:
+    """Whether this row of a collection only records past writes, so that no restore of the collection needs it."""
+    return k.kind_of(key) in _HISTORY or is_of_session(key)
 
 
 class SavedCollection(NamedTuple):
     """A collection in a backup, with its indexes. `garbage` has the prefixes of its rows that are not restored.
 
-    `size` is the bytes that its restored rows count for in a quota. It also includes pieces that are garbage.
+    `size` is the bytes that its restored rows count for in a quota. It also includes pieces that are garbage. `entries`
+    has the prefixes, within a bucket, of the locators and index entries that are restored.
     """
 
     collection: Collection
     garbage: tuple[bytes, ...]
     size: int
+    entries: tuple[bytes, ...]
+
+    @property
+    def ready_indexes(self) -> tuple[Index, ...]:
+        """The indexes that are restored."""
+        return tuple([index for index in self.collection.indexes if index.is_ready])
+
+    def moved_key(self, key: bytes, new_id: bytes) -> bytes | None:
+        """The key of a row of the backup in a collection with this id, or None if the row is not to be restored."""
+        old, rest = self.collection.id, key.partition(k.SLASH)[2]
+        if not key.startswith(old) or is_of_session(key) or key.startswith(self.garbage):
+            return None
+        if rest.startswith(_LEFT_OUT) and not rest.startswith(self.entries):
+            return None
+        return new_id + key[len(old) :]
+
+
+class SavedTenant(NamedTuple):
+    """A tenant in a backup. `prefix` begins the keys of its collections and cached results."""
+
+    app: str
+    name: str
+    record: tenants.Record
+    prefix: bytes
+    collections: list[SavedCollection]
 
 
 class SavedCatalogue:
-    """The collections of a backup, from the rows of its table `documents` in any order."""
+    """The collections and tenants of a backup, from the rows of its table `documents` in any order."""
 
     def __init__(self) -> None:
-        self._names: dict[bytes, bytes] = {}
+        self._names: dict[bytes, dict[bytes, bytes]] = {}  # the name rows, by database and collection
+        self._tenants: dict[tuple[str, str], bytes] = {}  # the tenant rows, by app and name
         self._indexes: dict[bytes, bytes] = {}
         self._garbage: list[bytes] = []
         self._sizes: Counter[bytes] = Counter()  # by the collection's id, followed for entries by their index's prefix
@@ -67,15 +96,18 @@ class SavedCatalogue:
     def add(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
         """Take rows of the backup as (key, value). Keep those of definitions and garbage, and measure the others."""
         for key, value in rows:
-            if key.startswith(k.CATALOGUE_NAMES):
-                self._names[key] = value
+            if k.is_in_bucket(key):
+                self._add_row_of_collection(key, value)
+            elif name := k.name_in_key(key):
+                database, _, collection = name.partition(b"\0")
+                self._names.setdefault(database, {})[collection] = value
             elif key.startswith((k.CATALOGUE_GARBAGE, k.CATALOGUE_PIECES)):
                 self._garbage.append(key[len(k.CATALOGUE_GARBAGE) :])
-            elif k.is_in_bucket(key):
-                self._add_row_of_collection(key, value)
+            elif tenants.is_row_key(key):
+                self._tenants[tenants.named_by(key)] = value
 
     def _add_row_of_collection(self, key: bytes, value: bytes) -> None:
-        collection_id, rest = key[: k.COLLECTION_ID_BYTES], key.partition(k.SLASH)[2]
+        collection_id, rest = k.collection_id_of(key), key.partition(k.SLASH)[2]
         size = len(key) + len(value) + ROW_HEADER_BYTES
         if rest == k.INDEXES:
             self._indexes[collection_id] = value
@@ -86,12 +118,8 @@ class SavedCatalogue:
 
     def names_in(self, database: str) -> tuple[list[Namespace], list[View]]:
         """Return the names of the database's collections, without temporary ones, and its views."""
-        prefix = k.name_key(database, "")
-        found = [
-            decode_name_row(Namespace(database, key.removeprefix(prefix).decode()), value, 0)
-            for key, value in sorted(self._names.items())
-            if key.startswith(prefix)
-        ]
+        rows = sorted(self._names.get(database.encode(), {}).items())
+        found = [decode_name_row(Namespace(database, name.decode()), value, 0) for name, value in rows]
         names = [one.namespace for one in found if VIEW_ON not in one.options and not is_temporary(one.namespace)]
         return names, [View(one.namespace, one.options) for one in found if VIEW_ON in one.options]
 
@@ -100,11 +128,10 @@ class SavedCatalogue:
 
         Raises InvalidRequest if the backup lacks the name or its index row, or if the name is that of a view.
         """
-        value = self._names.get(k.name_key(*namespace))
+        value = self._names.get(namespace.database.encode(), {}).get(namespace.collection.encode())
         if value is None:
-            names = sorted(key.removeprefix(k.CATALOGUE_NAMES).replace(b"\0", b".").decode() for key in self._names)
-            shown = ", ".join(names[:_NAMES_SHOWN]) + (", ..." if len(names) > _NAMES_SHOWN else "")
-            raise InvalidRequest(f"the backup has no collection {namespace}", advice=f"it has {shown or 'none'}")
+            names = [b"%b.%b" % (database, name) for database, some in self._names.items() for name in some]
+            raise _missing(f"collection {namespace}", sorted(map(bytes.decode, names)))
         found = decode_name_row(namespace, value, 0)
         if VIEW_ON in found.options:
             advice = f"restore {namespace.database}.{found.options[VIEW_ON]}, and create the view again"
@@ -113,9 +140,27 @@ class SavedCatalogue:
             raise InvalidRequest(f"the backup lacks rows of the collection {namespace}", advice="use another backup")
         garbage = tuple([prefix for prefix in self._garbage if prefix.startswith(found.id)])
         collection = with_indexes(found, self._indexes[found.id], ())
-        entries = sum([self._sizes[found.id + index.prefix] for index in collection.indexes if index.is_ready])
-        entries += self._sizes[found.id + k.LOCATOR]
-        return SavedCollection(collection, garbage, self._sizes[found.id] + entries)
+        entries = (k.LOCATOR, *[index.prefix for index in collection.indexes if index.is_ready])
+        size = sum([self._sizes[found.id + prefix] for prefix in (b"", *entries)])
+        return SavedCollection(collection, garbage, size, entries)
+
+    def tenants_of(self, app: str) -> list[str]:
+        """Return the names of the app's tenants."""
+        return sorted([name for owner, name in self._tenants if owner == app])
+
+    def find_tenant(self, app: str, name: str) -> SavedTenant:
+        """Return the tenant with this name in the backup. Raises InvalidRequest if the backup lacks it or a part."""
+        if (app, name) not in self._tenants:
+            raise _missing(f"tenant {name!r} of app {app}", [*map(repr, self.tenants_of(app))])
+        record = tenants.decode_record(self._tenants[app, name])
+        prefix = tenants.data_prefix(tenants.partition_of(app, name), record.id)
+        names, _ = self.names_in(tenants.database_of(app, name))
+        return SavedTenant(app, name, record, prefix, [*map(self.find, names)])
+
+
+def _missing(what: str, names: list[str]) -> InvalidRequest:
+    shown = ", ".join(names[:_NAMES_SHOWN]) + (", ..." if len(names) > _NAMES_SHOWN else "")
+    return InvalidRequest(f"the backup has no {what}", advice=f"it has {shown or 'none'}")
 
 
 class CollectionRestore:
@@ -129,8 +174,6 @@ class CollectionRestore:
         self._state = state
         self._saved = saved
         self._target = target
-        self._ready = tuple([index for index in saved.collection.indexes if index.is_ready])
-        self._entries = (k.LOCATOR, *[index.prefix for index in self._ready])
         name = Namespace(target.database, TEMPORARY + random_bytes(state.environment(), 12).hex())
         self._new = self._with_new_id(name)
         self.lease = Lease(state, name.collection.encode())
@@ -161,10 +204,7 @@ class CollectionRestore:
 
     def new_key(self, key: bytes) -> bytes | None:
         """The key under which to write a row of the backup, or None if the row is not to be restored."""
-        old, rest = self._saved.collection.id, key.partition(k.SLASH)[2]
-        if not key.startswith(old) or (rest.startswith(_LEFT_OUT) and not rest.startswith(self._entries)):
-            return None
-        return None if is_of_session(key) or key.startswith(self._saved.garbage) else self._new.id + key[len(old) :]
+        return self._saved.moved_key(key, self._new.id)
 
     def finish(self, *, replaces: bool) -> Steps[None]:
         """Give the temporary collection its indexes and validator, rename it to the target, and release the lease.
@@ -175,7 +215,7 @@ class CollectionRestore:
         catalogue, saved = self._state.catalogue, self._saved.collection
         while (found := (yield from catalogue.current(self._new.namespace))) is not None:
             whole = found._replace(validation=saved.validation, renames=saved.renames, text_readers=saved.text_readers)
-            if (yield from catalogue.change_indexes(whole, self._ready, saved.next_index)):
+            if (yield from catalogue.change_indexes(whole, self._saved.ready_indexes, saved.next_index)):
                 break
         if found is None:
             what = "the temporary collection was dropped, because this process was silent for too long or by a user"

@@ -7,6 +7,7 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from zkv.core.client.steps import Pause
+from zkv.core.formats import tenants
 from zkv.core.formats.documents import RESTORE_MARK
 from zkv.core.protocol.owners import UNLISTED_END_MS
 from zkv.core.shard.atomic_batch import CheckRange
@@ -21,7 +22,12 @@ from zkv.errors import Conflict
 
 
 def id_in(key: bytes, value: bytes) -> bytes:
-    """The id of the collection that has this row, or that the row lists or marks as garbage. Else it is empty."""
+    """The id of the collection that has this row, or that the row lists or marks as garbage. Else it is empty.
+
+    The ids of tenants do not count, because they have the name of their app.
+    """
+    if tenants.data_prefix_of(key[len(k.CATALOGUE_DROPPED) :] if key.startswith(k.CATALOGUE) else key):
+        return b""
     if key.startswith(k.CATALOGUE_NAMES):
         with suppress(DocumentError, KeyError, TypeError):
             return bytes(decode(value)["id"])

@@ -1,0 +1,71 @@
+"""Reads one tenant as of one moment, for `zkv backup --tenant`. The caller provides the time and the file.
+
+The snapshot has only the shards of the tenant's partition. The rows keep their keys, so a restore treats such a backup
+as any other that has the tenant. It lacks what such a restore does not use: cached results, history and garbage.
+"""
+
+from collections.abc import Callable, Sequence
+
+from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Rows, TenantHeader
+from zkv.backup.saving import read_parts
+from zkv.core.client.read_views.ranges import Pages, Snapshot, StoredRow, first_bytes, take_snapshot
+from zkv.core.client.steps import Steps
+from zkv.core.client.tasks import tenant_jobs
+from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.client.transactions.reads import ReadValue
+from zkv.core.formats import apps
+from zkv.core.formats.queues import DELIMITER
+from zkv.core.shard.large_values.messages import LargeValue
+from zkv.core.shardmap.messages import Partitioner
+from zkv.documents.store.catalogue.catalogue import name_in
+from zkv.documents.store.catalogue.name_rules import is_temporary
+from zkv.documents.store.layout.collection import decode_name_row
+from zkv.documents.store.layout.keys import name_in_key, name_key
+from zkv.documents.store.operations.collection_restores import is_history
+from zkv.errors import NoSuchTable
+
+Write = Callable[[Content], object]
+
+
+def header_for(tenant: Tenant, created_s: int) -> TenantHeader:
+    """Build the header of a tenant's backup. No version matters, because a restore gives all rows new keys."""
+    table = ArchivedTable(apps.TABLE, Partitioner.RANGE, 0, DELIMITER, 0, ())
+    return TenantHeader(created_s, 0, (table,), app=tenant.app, tenant=tenant.name)
+
+
+def save_tenant(tenant: Tenant, write: Write) -> Steps[None]:
+    """Pass the tenant's rows to `write`, as pieces of the table of `header_for`. Raises NoSuchTenant."""
+    try:
+        snapshot = yield from take_snapshot(apps.TABLE, apps.app_prefix(tenant.partition))
+    except NoSuchTable:
+        raise tenant.missing() from None
+    yield from _save(snapshot, tenant, write)
+    yield from snapshot.close()
+
+
+def _save(snapshot: Snapshot, tenant: Tenant, write: Write) -> Steps[None]:
+    row = (yield from snapshot.read([tenant.key])).get(tenant.key)
+    if row is None:
+        raise tenant.missing()
+    found = tenant.found_in(ReadValue(first_bytes(row[1]), row[0]))
+    yield from _write([(tenant.key, *row)], write)
+    for key, version, value in (yield from snapshot.pages(name_key(tenant.database, "")).all()):
+        collection = decode_name_row(name_in(name_in_key(key)), value, version)
+        if not is_temporary(collection.namespace):
+            yield from _write([(key, version, value)], write)
+            yield from _copy(snapshot.pages(collection.id), lambda key: not is_history(key), write)
+    jobs = snapshot.pages(apps.queues_prefix(tenant.partition))
+    yield from _copy(jobs, lambda key: tenant_jobs.owner_of(key) == found.record.id, write)
+
+
+def _copy(pages: Pages, is_wanted: Callable[[bytes], bool], write: Write) -> Steps[None]:
+    while page := (yield from pages.next()):
+        yield from _write([row for row in page if is_wanted(row[0])], write)
+
+
+def _write(rows: Sequence[StoredRow], write: Write) -> Steps[None]:
+    if small := [ArchivedRow(key, value, version, 0) for key, version, value in rows if isinstance(value, bytes)]:
+        write(Rows(0, tuple(small)))
+    for key, version, value in rows:
+        if isinstance(value, LargeValue):
+            yield from read_parts(0, apps.TABLE, ArchivedRow(key, b"", version, 0), value, write)

@@ -6,6 +6,7 @@ from random import Random
 import pytest
 from bson import ObjectId
 
+from tests.core.client.tasks import tenant_site
 from tests.lost_parts.ranges import some_range, table_named, with_clients
 from zkv.core.client import operations as ops
 from zkv.core.client.queues.rows import QueueRows
@@ -130,3 +131,14 @@ def test_rows_that_only_look_like_bodies_are_left_alone(site):
     site.do(result_of(ops.put(key, b"text", table="jobs")))
     assert repair(site, "jobs", Loss(1, b"mails/body/1", b"mails/body/2"), site.wall_ms) == ""
     assert [row[0] for row in rows_of(site, "jobs", b"mails/")] == [key]
+
+
+def test_job_of_a_tenant_without_its_arguments_is_deleted(site):
+    site.name, site.runs = "with-tenants", []
+    task = task_options("send", per_tenant=True)
+    damaged, whole = tenant_site.neighbours(site, 2)
+    (lost,), _ = [tenant_site.enqueue(site, name, task) for name in (damaged, whole)]
+    body = next(key for key, _ in tenant_site.queue_rows(site, damaged) if key.endswith(lost[-32:].encode()))
+    site.do(result_of(ops.delete(body, table=apps.TABLE)))
+    assert f"Deleted the job {lost[-32:]} " in repair(site, apps.TABLE, Loss(1, body, body + b"\0"), site.wall_ms)
+    assert [job.record.tenant for job in site.claim(site.dispatcher(task))] == [whole]

@@ -2,6 +2,7 @@
 
 Only a drop makes rows garbage, so the documents of a collection without a name stay. The collection gets its id as its
 name, in the database LOST_AND_FOUND. No other row proves its database, and a guess could show it to the wrong users.
+The id of a tenant's collection does prove its tenant. It is named LOST_AND_FOUND.DIGITS there, if the tenant exists.
 """
 
 from collections.abc import Sequence
@@ -9,10 +10,12 @@ from typing import Any, Final
 
 from zkv.core.client.read_views.ranges import Snapshot, first_bytes, take_snapshot
 from zkv.core.client.steps import Steps
+from zkv.core.formats import apps, tenants
 from zkv.core.formats.documents import RESTORE_MARK, is_of_collection
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Put, PutIf
 from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.store.catalogue import due_records
 from zkv.documents.store.catalogue.catalogue import index_rows, name_in, name_rows
 from zkv.documents.store.catalogue.index_library_versions import id_index
 from zkv.documents.store.catalogue.validators import IMAGES, validation_of
@@ -33,6 +36,7 @@ from zkv.documents.store.layout.collection import (
 )
 from zkv.documents.store.layout.placement import LOST_KEY
 from zkv.lost_parts.losses import Loss, Report, attempts, can_break
+from zkv.lost_parts.tenants import Owner, catalogue_span, contents_of
 
 LOST_AND_FOUND: Final = "lost+found"
 _LISTINGS: Final = (k.CATALOGUE_DROPPED, after_prefix(k.CATALOGUE_NAMES))
@@ -44,18 +48,29 @@ def span_of(collection_id: bytes) -> tuple[bytes, bytes]:
     return collection_id, after_prefix(collection_id)
 
 
-def repair_definitions(losses: Sequence[Loss], report: Report) -> Steps[list[Collection]]:
-    """Repair names and index rows, and return the collections whose other rows may not fit each other."""
+def repair_definitions(losses: Sequence[Loss], partitions: Sequence[str], report: Report) -> Steps[list[Collection]]:
+    """Repair names and index rows, and return the collections whose other rows may not fit each other.
+
+    Of tenants, it covers those in the `partitions`.
+    """
     broken: list[Collection] = []
     done: set[bytes] = set()
     for _ in attempts("the catalogue"):
         snapshot = yield from take_snapshot(k.TABLE)
         named = yield from _named(snapshot)
-        ids = {*named, *(yield from _stored_ids(snapshot, losses))}
-        ids = {one for one in ids if can_break(losses, _LISTINGS, span_of(one))}
+        is_restoring = bool((yield from snapshot.read([RESTORE_MARK])))  # its collections have no names yet
+        unnamed: dict[bytes, Owner | None] = {}
+        if not is_restoring and _may_lack_names(losses, _LISTINGS):
+            unnamed |= dict.fromkeys((yield from snapshot.between(*_ALL_IDS).prefixes(_id_in)))
+        for partition in partitions:
+            may_lack_names = not is_restoring and _may_lack_names(losses, _LISTINGS, catalogue_span(partition))
+            found = yield from contents_of(snapshot, partition, may_lack_names=may_lack_names)
+            named |= found.named
+            unnamed |= found.unnamed
+        ids = {one for one in (*named, *unnamed) if can_break(losses, *_listings_of(one), span_of(one))}
         for collection_id in sorted(ids - done):
             definition = _Definition(snapshot, collection_id, is_broken=can_break(losses, span_of(collection_id)))
-            operations = yield from definition.plan(named.get(collection_id))
+            operations = yield from definition.plan(named.get(collection_id), unnamed.get(collection_id))
             if operations and (yield from requests.written(operations)).failed is not None:
                 continue
             done.add(collection_id)
@@ -77,17 +92,19 @@ def _named(snapshot: Snapshot) -> Steps[dict[bytes, Collection]]:
     return found
 
 
-def _stored_ids(snapshot: Snapshot, losses: Sequence[Loss]) -> Steps[set[bytes]]:
-    """Find the ids that have rows and may have no name. The collections of a running restore have none yet."""
-    if (yield from snapshot.read([RESTORE_MARK])):
-        return set()
-    if not any(loss.is_outdated or loss.overlaps(*_LISTINGS) for loss in losses):
-        return set()
-    return (yield from snapshot.between(*_ALL_IDS).prefixes(_id_in))
+def _may_lack_names(losses: Sequence[Loss], *listings: tuple[bytes, bytes]) -> bool:
+    return any(loss.is_outdated or loss.overlaps(*span) for loss in losses for span in listings)
+
+
+def _listings_of(collection_id: bytes) -> list[tuple[bytes, bytes]]:
+    """The spans of the rows that name a collection, or mark it as dropped."""
+    partition = apps.partition_of(collection_id)
+    return [_LISTINGS, catalogue_span(partition)] if partition else [_LISTINGS]
 
 
 def _id_in(key: bytes, value: bytes) -> bytes:
-    return key[: k.COLLECTION_ID_BYTES] if is_of_collection(key) and k.is_in_bucket(key) else b""
+    is_shared = is_of_collection(key) and k.is_in_bucket(key) and not tenants.data_prefix_of(key)
+    return k.collection_id_of(key) if is_shared else b""
 
 
 class _Definition:
@@ -100,10 +117,10 @@ class _Definition:
         self._snapshot = snapshot
         self._id = collection_id
 
-    def plan(self, named: Collection | None) -> Steps[list[AtomicOperation]]:
+    def plan(self, named: Collection | None, owner: Owner | None) -> Steps[list[AtomicOperation]]:
         """Return the operations. They write all index rows, so clients forget what they have cached."""
         first_key = b"".join([row[0] for row in (yield from self._snapshot.pages(self._id).next())[:1]])
-        found = named or self._unnamed(first_key)
+        found = named or self._unnamed(first_key, owner)
         marks = found.root_marks
         places = index_row_keys([*found.with_roots().roots, *found.prefixes])
         garbage, dropped = k.CATALOGUE_GARBAGE + self._id, k.CATALOGUE_DROPPED + self._id
@@ -125,16 +142,20 @@ class _Definition:
         keys = index_row_keys(found.roots)
         versions = tuple([rows[key][0] if key in rows else 0 for key in keys])
         self.collection = found = found._replace(versions=versions, validation=validation_of(found.options))
-        operations = [_name_row(named, found), *index_rows(found), *name_rows(found)]
+        operations = [_name_row(named, found), *index_rows(found), *name_rows(found), *due_records.of_restored(found)]
+        operations += [owner.check] if owner is not None else []
         operations += [Delete(key, rows[key][0]) for key in places if key in rows and key not in keys]
         operations += [Put(mark, b"") for mark in marks if found.has_roots and mark not in rows]
         for build in sorted({index.build for index in found.indexes if self.is_broken and not index.is_ready}):
             operations += [Put(progress_key(prefix, build), b"") for prefix in found.prefixes]  # it begins again
         return operations
 
-    def _unnamed(self, key: bytes) -> Collection:
+    def _unnamed(self, key: bytes, owner: Owner | None) -> Collection:
+        name = Namespace(LOST_AND_FOUND, self._id.decode())
+        if owner is not None:
+            name = Namespace(owner.database, f"{LOST_AND_FOUND}.{name.collection.rpartition('.')[2]}")
         prefixes = bucket_prefixes(self._id, is_sharded=k.bucket_prefix_of(key) != self._id + k.SLASH)
-        return Collection(Namespace(LOST_AND_FOUND, self._id.decode()), self._id, self._id, {}, prefixes)
+        return Collection(name, self._id, self._id[-k.COLLECTION_ID_BYTES :], {}, prefixes)
 
     def _has_rows(self, collection: Collection, kind: bytes) -> Steps[bool]:
         for prefix in collection.prefixes:

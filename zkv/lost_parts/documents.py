@@ -36,7 +36,7 @@ from zkv.documents.store.layout.stored_documents import document_key
 from zkv.documents.store.writing.row_operations import stored_entries
 from zkv.documents.store.writing.unique_keys import owner_of, put_entry
 from zkv.documents.values.keys import decoded_key
-from zkv.errors import NotPossible
+from zkv.errors import NoSuchTenant, NotPossible
 from zkv.lost_parts.capped import repair_order
 from zkv.lost_parts.definitions import LOST_AND_FOUND, span_of
 from zkv.lost_parts.losses import Loss, Report, attempts, has_key
@@ -83,7 +83,7 @@ class CollectionRepair:
 
     def run(self) -> Steps[None]:
         """Delete incomplete documents and the entries that no document needs, add missing entries, and count."""
-        with suppress(_Dropped):
+        with suppress(_Dropped, NoSuchTenant):
             yield from self._refresh()
             documents = [(loss.start, loss.end) for loss in self._only] or self._spans(k.DOCUMENT)
             yield from self._check_all(documents, self._add_entries)

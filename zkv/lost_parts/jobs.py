@@ -61,8 +61,10 @@ def _queue_prefix(loss: Loss, key: bytes, value: bytes) -> bytes:
 def _queue_at(table: str, prefix: bytes) -> QueueRows | None:
     """Return the queue with this prefix, or None if no queue can have it."""
     app = apps.app_of(prefix) if table == apps.TABLE else ""
+    partition = apps.partition_of(prefix) if app else ""
     try:
-        rows = rows_of(table, name_of(prefix).removeprefix(apps.queues_prefix(app)).decode(), app)
+        name = name_of(prefix).removeprefix(apps.queues_prefix(partition or app)).decode()
+        rows = rows_of(table, name, app, partition)
     except (InvalidRequest, UnicodeDecodeError):
         return None
     return rows if rows.body_key("") == prefix + queues.BODY else None
@@ -191,4 +193,5 @@ class _Survey:
 
     def _name(self, job: str) -> str:
         rows = self._rows
+        job = tasks.without_tenant(job) if rows.partition else job
         return f"the job {job} of queue {rows.name} in " + (f"app {rows.app}" if rows.app else f"table {rows.table}")

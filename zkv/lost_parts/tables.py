@@ -9,7 +9,7 @@ from zkv.core.shardmap.messages import TableInfo
 from zkv.documents.environment import Environment
 from zkv.documents.store.catalogue.name_rules import is_temporary
 from zkv.documents.store.layout import keys as k
-from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.parallel import each
 from zkv.gateway.redis.model.rows import is_metadata
 from zkv.gateway.redis.model.tables import DATABASES, table_name
@@ -19,6 +19,7 @@ from zkv.lost_parts.jobs import repair_queues
 from zkv.lost_parts.large_values import delete_incomplete_values
 from zkv.lost_parts.losses import Loss, Report
 from zkv.lost_parts.redis_keys import delete_incomplete_keys, key_name
+from zkv.lost_parts.tenants import repair_tenants
 
 
 def repair_table(
@@ -29,7 +30,10 @@ def repair_table(
     A large value or a queue lies in one shard, so an outdated shard cannot break it.
     """
     ranges = [loss.with_headers() for loss in losses]
-    collections = (yield from repair_definitions(ranges, report)) if table.name == k.TABLE else []
+    collections: list[Collection] = []
+    if table.name == k.TABLE:
+        partitions = yield from repair_tenants(ranges, environment().now_ms, report)
+        collections = yield from repair_definitions(ranges, partitions, report)
     names = {collection.id: collection.namespace for collection in collections}
 
     def on_deletion(key: bytes) -> None:
@@ -54,7 +58,7 @@ def _is_of_redis(table: str) -> bool:
 def _value_name(table: str, collections: Mapping[bytes, Namespace], key: bytes) -> str:
     if _is_of_redis(table) and is_metadata(key):
         return key_name(table, key)
-    collection = collections.get(key[: k.COLLECTION_ID_BYTES])
+    collection = collections.get(k.collection_id_of(key))
     if collection is not None and k.kind_of(key) == k.DOCUMENT:
         return document_name(collection, key)
     return f"the large value {key_text(key)} of table {table}"

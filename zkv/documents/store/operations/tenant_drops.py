@@ -12,6 +12,7 @@ from zkv.core.client.range_delete import RangeDelete, delete_versions
 from zkv.core.client.request import SCAN, KeyRequest
 from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Pause
+from zkv.core.client.tasks.tenant_jobs import delete_jobs
 from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange
@@ -140,6 +141,7 @@ def _unleased_mark(partition: str, key: bytes) -> Steps[Row | None]:
 def _delete_elsewhere(partition: str, tenant_id: str) -> Steps[None]:
     """Delete the rows of a tenant that are not below its prefix."""
     prefix = tenants.data_prefix(partition, tenant_id)
+    yield from delete_jobs(partition, tenant_id)
     for kind in (CATALOGUE_DROPPED, CATALOGUE_ABSENT, CATALOGUE_GARBAGE):
         yield from RangeDelete(TABLE, start=None, end=None, prefix=kind + prefix).run()
     mark = upkeep.work_key(prefix)

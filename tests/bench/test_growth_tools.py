@@ -37,6 +37,7 @@ SMALL = {
     "rolling_restart": ("--missed-mb 10", ""),
     "rolling_upgrade": ("--mb 20 --missed-mb 2", ""),
     "shop": ("DIRECTORY --rounds 5 --round-s 4 --orders 40", "growth"),
+    "tenant_expiry": ("--tenants 50 --idle 2", "growth"),
     "ttl_keys": ("--keys 20000", "rate of writes|memory|before their expiry"),
 }
 

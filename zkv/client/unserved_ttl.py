@@ -14,7 +14,7 @@ _KEPT_S: Final = 60
 
 
 class UnservedTtl:
-    """Keeps the list for a minute, because finding it reads two rows of each collection."""
+    """Keeps the list for a minute, because finding it reads two rows of each collection outside of tenants."""
 
     def __init__(self) -> None:
         self._names: list[str] = []
@@ -27,9 +27,9 @@ class UnservedTtl:
         if now_s >= self._until_s:
             # Most commands and gateways never need the document store, which takes long to load.
             from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
-            from zkv.documents.store.operations.ttl_indexes import collections_with_ttl
+            from zkv.documents.store.operations.upkeep_duties import without_upkeep
 
             self._until_s = now_s + _KEPT_S
             with suppress(ZkvError, *OF_MALFORMED_ROWS):
-                self._names = [str(name) for name in (yield from collections_with_ttl())]
+                self._names = yield from without_upkeep()
         return replace(state, unserved_ttl=self._names)

@@ -1,4 +1,4 @@
-"""Reports TTL indexes that no process serves. Only a MongoDB gateway deletes expired documents."""
+"""Reports TTL indexes that no process serves. A MongoDB gateway or a worker of their app would."""
 
 from collections.abc import Iterator
 

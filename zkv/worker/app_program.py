@@ -42,13 +42,17 @@ _DECODER: Final = msgspec.msgpack.Decoder(TaskJob)
 
 
 class AppProgram:
-    """The tasks of an app in the queues that the settings name, or in all. Raises InvalidRequest."""
+    """The tasks of an app in the queues that the settings name, or in all. Raises InvalidRequest.
 
-    def __init__(self, app: AppTasks, settings: Settings) -> None:
+    An app that `needs_upkeep` may have no tasks.
+    """
+
+    def __init__(self, app: AppTasks, settings: Settings, *, needs_upkeep: bool = False) -> None:
         _refuse_unused_options(app, settings)
         known = list(dict.fromkeys(task.options.queue for task in app.by_name.values()))
-        if not known:
+        if not known and (not needs_upkeep or settings.is_burst or settings.queues):
             raise InvalidRequest(f"app {app.name} has no tasks", advice="import the modules that define them")
+        self.app_name = app.name
         self.queues: Sequence[str] = settings.queues or known
         self.concurrency = settings.concurrency or _CONCURRENCY
         self._app = app

@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from zkv.client.app import App
 from zkv.client.async_app import AsyncApp
+from zkv.client.runners import run
 from zkv.client.tasks.definitions import AppTasks
 from zkv.client.tasks.task import TaskAttributes
 from zkv.core.client.queues.source import OUTAGE_PAUSE_S
@@ -34,10 +35,11 @@ def load(settings: Settings) -> Program:
     module = _imported(name)
     set_up_logging()
     if not attribute:
-        return AppProgram(_only_app(module), settings)
+        app = _only_app(module)
+        return AppProgram(app, settings, needs_upkeep=not app.by_name)
     found = getattr(module, attribute, None)
     if isinstance(found, App | AsyncApp):
-        return AppProgram(found._tasks, settings)
+        return AppProgram(found._tasks, settings, needs_upkeep=_is_only_for_upkeep(found))
     if isinstance(found, TaskAttributes):
         raise InvalidRequest(f"{attribute} is a task of an app", advice=f"run `zkv worker {name}`")
     if not callable(found):
@@ -87,13 +89,32 @@ def _imported(name: str) -> ModuleType:
 def _only_app(module: ModuleType) -> AppTasks:
     """Return the app that the module has, or whose tasks it has. `isinstance` would evaluate its lazy objects."""
     values = list(vars(module).values())
-    apps: set[AppTasks] = {one._tasks for one in values if issubclass(type(one), App | AsyncApp)}
+    own = [one for one in values if issubclass(type(one), App | AsyncApp)]
+    apps: set[AppTasks] = {one._tasks for one in own}
     apps |= {one._definition.app for one in values if issubclass(type(one), TaskAttributes)}
-    with_tasks = [app for app in apps if app.by_name]
-    if not with_tasks:
+    served = [app for app in apps if app.by_name] or list({one._tasks for one in own if _is_only_for_upkeep(one)})
+    if not served:
         advice = "define them by `@app.task`, or name a function as MODULE:FUNCTION"
         raise InvalidRequest(f"module {module.__name__} has no app with tasks", advice=advice)
-    if len(with_tasks) > 1:
-        what = f"module {module.__name__} has several apps with tasks"
+    if len(served) > 1:
+        what = f"module {module.__name__} has several apps with {'tasks' if served[0].by_name else 'upkeep'}"
         raise InvalidRequest(what, advice="run a worker for each, and name its variable as MODULE:APP")
-    return with_tasks[0]
+    return served[0]
+
+
+def _is_only_for_upkeep(app: App | AsyncApp) -> bool:
+    """Whether an app has no tasks, but tenants or a TTL index. Any other one without tasks lacks an import."""
+    if app._tasks.by_name:
+        return False
+    specs = [spec for collection in app._declared.collections().values() for spec in collection.specs]
+    if any(app._declared.per_tenant.values()) or any("expireAfterSeconds" in spec for spec in specs):
+        return True
+    return bool(app._declared.per_tenant) and _has_stored_ttl(app._tasks)
+
+
+def _has_stored_ttl(app: AppTasks) -> bool:
+    """A shared collection of dicts declares no indexes, so only the cluster knows them."""
+    from zkv.documents.store.layout.keys import name_key  # the document store takes long to load
+    from zkv.documents.store.operations.ttl_indexes import collections_with_ttl
+
+    return bool(when_available(lambda: run(app.blocking().ask, collections_with_ttl(name_key(app.name, "")))))

@@ -59,7 +59,7 @@ class Pool:
         self._suspects = _Kind(is_async=True, slots=1, runners_max=_SUSPECTS_MAX, idle_s=0)
         self._kinds = self._coroutines, self._functions, self._suspects
         has_coroutines = any(callee.is_async for callee in program.callees.values())
-        (self._coroutines if has_coroutines else self._functions).runners_min = 1
+        (self._coroutines if has_coroutines else self._functions).runners_min = 1 if program.callees else 0
         self._culprits = deque[str](maxlen=_CULPRITS_MAX)
         self._timer: asyncio.TimerHandle | None = None
         self._is_stopping = False

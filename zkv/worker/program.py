@@ -31,8 +31,12 @@ class Callee(Protocol):
 
 
 class Program(Protocol):
-    """All that one worker runs. `queues` has the names in their order of priority."""
+    """All that one worker runs. `queues` has the names in their order of priority.
 
+    `app_name` names the app whose upkeep the worker does, or is empty.
+    """
+
+    app_name: str
     queues: Sequence[str]
     concurrency: int
 

@@ -50,6 +50,7 @@ class QueueProgram:
     def __init__(self, function: JobFunction, settings: Settings) -> None:
         if not settings.queues:
             raise InvalidRequest(f"{settings.target} is a function, so it needs a queue", advice="name one by --queue")
+        self.app_name = ""
         self.queues: Sequence[str] = settings.queues
         self.concurrency = settings.concurrency or 1
         self.function = function

@@ -12,8 +12,8 @@ from tests.documents.store.time_slices import ENDLESS
 from zkv.client.cache import NO_CACHE
 from zkv.core.client.request import Request as ClusterRequest
 from zkv.documents.errors import Code
-from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits as store_limits
+from zkv.documents.store.operations.expiry_schedule import ExpirySchedule
 from zkv.errors import Timeout
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.background_jobs import keep_tidy
@@ -123,7 +123,7 @@ def test_housekeeping_finishes_a_build_although_expiry_fails(
     monkeypatch.setattr(store_limits, "LEASE_MS", 1)
     monkeypatch.setattr(limits, "HOUSEKEEPING_S", 0)
     monkeypatch.setattr(ReplicaSet, "is_primary", True)
-    monkeypatch.setattr(DocumentStore, "expire", lambda *_: fail())
+    monkeypatch.setattr(ExpirySchedule, "run_round", lambda *_: fail())
     assert cluster.command(INDEX, maxTimeMS=3_000)["code"] == Code.MaxTimeMSExpired
 
     async def keep_house() -> None:

@@ -41,7 +41,8 @@ def worker(
 ) -> None:
     """Run the tasks of an app, or a function for each job of a queue.
 
-    The worker runs until SIGTERM or Ctrl-C. A job that raises an exception is retried.
+    The worker runs until SIGTERM or Ctrl-C. A job that raises an exception is retried. Without --burst, the worker of
+    an app also deletes its expired documents and what was dropped.
 
     Example: zkv worker shop --queue urgent --queue default --concurrency 4 --time-limit 1m
     """

@@ -12,6 +12,7 @@ The value of a collection's row is DATABASE NUL COLLECTION, which a rename can h
 empty, or the NAME of a lease while a restore writes the tenant.
 """
 
+import re
 from typing import Final
 
 from zkv.core.formats import apps, tenants
@@ -20,6 +21,7 @@ APPS_WITH_TENANTS: Final = b"catalogue/a"
 WORK: Final = b"W"
 EXPIRY: Final = b"X"
 LEASE: Final = b"L"
+_APP_KEY: Final = re.compile(b"%b(%b)\0" % (APPS_WITH_TENANTS, apps.NAME_PATTERN.encode()))
 _DUE_DIGITS: Final = 12
 _DUE_MS_MAX: Final = 16**_DUE_DIGITS - 1
 
@@ -27,6 +29,12 @@ _DUE_MS_MAX: Final = 16**_DUE_DIGITS - 1
 def app_key(app: str) -> bytes:
     """The key of the row that exists from before the creation of the app's first tenant."""
     return APPS_WITH_TENANTS + app.encode() + b"\0"
+
+
+def app_in(key: bytes) -> str:
+    """The app that has this `app_key`, or "" for any other key."""
+    found = _APP_KEY.fullmatch(key)
+    return found[1].decode() if found else ""
 
 
 def prefix(partition: str, kind: bytes) -> bytes:

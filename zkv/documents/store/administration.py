@@ -22,6 +22,7 @@ from zkv.documents.store.operations import (
 from zkv.documents.store.operations.collection_restores import CollectionRestore, SavedCollection
 from zkv.documents.store.operations.expiry_schedule import ExpirySchedule
 from zkv.documents.store.operations.tenant_restores import Loading, new_loading
+from zkv.documents.store.operations.upkeep_duties import Upkeep
 from zkv.documents.store.spreading import cut_requests, shard_collection_command
 from zkv.documents.store.spreading.distribution import ShardPart, distribution
 from zkv.documents.store.writing.text_marks import renew_marks
@@ -41,6 +42,10 @@ class Administration:
     def loading(self, app: str, around: Surroundings) -> Loading:
         """Return what each TenantRestore into this app needs. Nothing is written yet."""
         return new_loading(self._state, around, app)
+
+    def upkeep(self, app: str | None = None) -> Upkeep:
+        """Return the background work of a worker for its app, or without one that of a gateway for all databases."""
+        return Upkeep(self._state, app)
 
     def expire(self, schedule: ExpirySchedule | None = None) -> Steps[int]:
         """Run the next round of `schedule`, or the first of a new one. Returns the number of deleted documents."""

@@ -2,14 +2,9 @@
 
 import asyncio
 import logging
-from collections.abc import Callable
-from functools import partial
 
 from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
-from zkv.documents.store.catalogue.rotation import Rotation
-from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.operations.expiry_schedule import ExpirySchedule
+from zkv.documents.store.operations.upkeep_duties import Duty
 from zkv.errors import ZkvError
 from zkv.gateway import client_log
 from zkv.gateway.background import keep_running
@@ -27,14 +22,8 @@ async def keep_tidy(gateway: Gateway) -> None:
     job has its own loop, so that a slow or failing job does not delay the others.
     """
     store = gateway.store.acting_for(ALL_RIGHTS)
-    builds, outputs = Rotation(limits.TIDIED_COLLECTIONS), Rotation(limits.TIDIED_COLLECTIONS)
-    await asyncio.gather(
-        keep_running("mongo", lambda: _end_idle(gateway)),
-        _repeat(gateway, partial(store.expire, ExpirySchedule()), "delete expired documents"),
-        _repeat(gateway, partial(store.finish_builds, rotation=builds), "finish an index build"),
-        _repeat(gateway, store.cut_oversized, "cut a large collection"),
-        _repeat(gateway, partial(store.collect_garbage, outputs), "delete what was dropped"),
-    )
+    duties = [*store.upkeep().duties, Duty("cut a large collection", store.cut_oversized)]
+    await asyncio.gather(keep_running("mongo", lambda: _end_idle(gateway)), *[_repeat(gateway, one) for one in duties])
 
 
 async def _end_idle(gateway: Gateway) -> None:
@@ -51,18 +40,19 @@ async def _end_idle(gateway: Gateway) -> None:
             await run_steps(gateway.client, expired.documents.close(), Allowance())
 
 
-async def _repeat(gateway: Gateway, work: Callable[[], Steps[object]], what: str) -> None:
-    """Run `work` periodically while this gateway is the primary."""
+async def _repeat(gateway: Gateway, duty: Duty) -> None:
+    """Run a duty periodically while this gateway is the primary."""
     while True:
         await asyncio.sleep(mongo_limits.HOUSEKEEPING_S)
-        if gateway.replica_set.is_primary:
-            await _run(gateway, work, what)
+        while gateway.replica_set.is_primary and await _run(gateway, duty):
+            pass
 
 
-async def _run(gateway: Gateway, work: Callable[[], Steps[object]], what: str) -> None:
-    """Run `work` once, and log its error."""
-    (outcome,) = await asyncio.gather(run_steps(gateway.client, work(), Allowance()), return_exceptions=True)
+async def _run(gateway: Gateway, duty: Duty) -> bool:
+    """Run one round, and log its error. Returns whether more is due."""
+    (outcome,) = await asyncio.gather(run_steps(gateway.client, duty.run(), Allowance()), return_exceptions=True)
     if isinstance(outcome, ZkvError):
-        log.warning("mongo: cannot %s: %s", what, outcome)
+        log.warning("mongo: cannot %s: %s", duty.what, outcome)
     elif isinstance(outcome, BaseException):  # a bug must not end the work for the life of the process
-        client_log.unexpected(f"mongo: cannot {what}", outcome)
+        client_log.unexpected(f"mongo: cannot {duty.what}", outcome)
+    return outcome is True

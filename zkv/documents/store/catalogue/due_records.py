@@ -17,7 +17,7 @@ from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES
 from zkv.documents.values import encode_key
 
 _EARLIEST_MS: Final = -(2**63)
-_EARLIEST: Final = {descending: encode_key(DatetimeMS(_EARLIEST_MS), descending=descending) for descending in (0, 1)}
+_EARLIEST: Final = {falls: encode_key(DatetimeMS(_EARLIEST_MS), descending=falls) for falls in (False, True)}
 _SLOT_MS_MIN: Final = 8_192
 
 
@@ -71,7 +71,8 @@ def of_indexes(collection: Collection, indexes: Sequence[Index]) -> list[Put]:
         return []
     records = [expiry_record(collection, 0)] if _ttls(indexes) - _ttls(collection.indexes) else []
     before, after = [{(one.number, one.failed_renewal) for one in some} for some in (collection.indexes, indexes)]
-    return records + (of_work(collection) if before != after else [])
+    begins_build = any(not one.is_ready and one.number >= collection.next_index for one in indexes)
+    return records + (of_work(collection) if begins_build or before - after else [])
 
 
 def of_work(collection: Collection) -> list[Put]:

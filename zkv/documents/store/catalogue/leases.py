@@ -1,4 +1,4 @@
-"""Shows other clients that a client still works on an index build, the results of `$out`, or a restore.
+"""Shows other clients that a client still works on an index build, the results of `$out`, a restore, or upkeep.
 
 The lease is a row with a TTL. Once it has expired, any client may continue the work or roll it back. Correctness never
 depends on a lease, because each step of the work has conditions of its own.
@@ -48,6 +48,10 @@ class Lease:
             if (yield from self._write(PutWithTtl(self._key, value, self._ttl_ms, version))):
                 return True
         return False
+
+    def keep(self) -> Steps[bool]:
+        """Take or renew the lease, and return whether this client has it. Only a read is sent while another one has."""
+        return (bool(self._version) or not (yield from self.is_held())) and (yield from self.take(b""))
 
     def renew(self) -> Steps[None]:
         """Write the lease without a condition, if that is due. This is for work that no other client can continue."""

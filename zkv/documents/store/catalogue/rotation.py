@@ -11,9 +11,13 @@ from zkv.errors import NoSuchTable
 
 
 class Rotation:
-    """Lists the collections in the order of their names, `size` at a time, and then again. No right is checked."""
+    """Lists the collections in the order of their names, `size` at a time, and then again. No right is checked.
 
-    def __init__(self, size: int) -> None:
+    The keys of their name rows begin with `prefix`.
+    """
+
+    def __init__(self, size: int, prefix: bytes = CATALOGUE_NAMES) -> None:
+        self._prefix = prefix
         self._size = size
         self._position: bytes | None = None
 
@@ -24,15 +28,12 @@ class Rotation:
 
     def next_names(self) -> Steps[list[Collection]]:
         """List the collections of the next round, without their indexes."""
-        end = after_prefix(CATALOGUE_NAMES)
+        end = after_prefix(self._prefix)
         try:
-            page = yield requests.scan_page(CATALOGUE_NAMES, end, limit=self._size, position=self._position)
+            page = yield requests.scan_page(self._prefix, end, limit=self._size, position=self._position)
         except NoSuchTable:
             self._position = None
             return []
         self._position = page.position
-        found = [
-            decode_name_row(name_in(key.removeprefix(CATALOGUE_NAMES)), value, version)
-            for key, version, value in page.rows
-        ]
+        found = [decode_name_row(name_in(key.partition(b"/n")[2]), value, version) for key, version, value in page.rows]
         return [listed for listed in found if VIEW_ON not in listed.options]

@@ -107,7 +107,7 @@ def begin_build(state: StoreState, collection: Collection, added: Sequence[Index
     if not (yield from state.catalogue.change_indexes(collection, indexes, next_index, also=rows)):
         return False
     build = _Build(state, collection._replace(indexes=indexes), added[0].build)
-    yield from unfinished(build.complete(), "a gateway finishes the build; repeat the command to wait for it")
+    yield from unfinished(build.complete(), "a worker or gateway finishes the build; repeat the command to wait for it")
     return True
 
 

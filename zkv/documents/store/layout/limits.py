@@ -108,8 +108,11 @@ BUILD_CONFLICTS = 8  # After this many changed documents in one page, an index b
 # After this long without its builder, another client can continue an index build. Each step has its own conditions, so
 # a slow client that has lost its lease replaces nothing (rule 43).
 BUILD_LEASE_MS = 5_000
-EXPIRY_COLLECTIONS = 250  # One round of a gateway checks this many collections for writes that affect a TTL index.
-TIDIED_COLLECTIONS = 50  # One round of a gateway checks this many collections for abandoned work.
+EXPIRY_COLLECTIONS = 250  # One round checks this many collections for writes that affect a TTL index.
+EXPIRY_TURN_ROWS = (
+    2_000  # After this many expired documents in an index of a tenant, the other tenants get their turns.
+)
+TIDIED_COLLECTIONS = 50  # One round checks this many collections for abandoned work.
 GARBAGE_PAGE_ROWS = 100  # dropped collections and indexes that are listed at once
 DROP_REQUESTS = 20  # A drop deletes rows with this many requests. Garbage collection deletes the other rows.
 TENANT_DROP_REQUESTS = 200  # The drop of a tenant does so with this many.

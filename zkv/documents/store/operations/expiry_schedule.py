@@ -1,4 +1,4 @@
-"""Decides in which collections a gateway looks for expired documents, without asking all of them in each round.
+"""Decides in which collections outside of tenants to look for expired documents, without asking all in each round.
 
 A round reads the markers of a limited number of collections. Only if they have changed, it looks up when the
 collection's first document expires. At that time the collection is visited, also out of turn. The schedule is a hint:
@@ -15,7 +15,7 @@ from zkv.documents.store.catalogue.rotation import Rotation
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.keys import INDEXES, MARKERS
+from zkv.documents.store.layout.keys import CATALOGUE_NAMES, INDEXES, MARKERS
 from zkv.documents.store.layout.parallel import each
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations import ttl_indexes
@@ -33,10 +33,10 @@ class _Visit(NamedTuple):
 
 
 class ExpirySchedule:
-    """What one gateway remembers between its rounds of expiry."""
+    """What one process remembers between its rounds of expiry. `names` is the prefix of a `Rotation`."""
 
-    def __init__(self) -> None:
-        self._rotation = Rotation(limits.EXPIRY_COLLECTIONS)
+    def __init__(self, names: bytes = CATALOGUE_NAMES) -> None:
+        self._rotation = Rotation(limits.EXPIRY_COLLECTIONS, names)
         self._visits: dict[Namespace, _Visit] = {}  # the oldest first
         self._listed: set[Namespace] = set()  # since the rotation was at its start
 

@@ -22,13 +22,13 @@ from zkv.documents.store.operations.out_and_merge import drop_abandoned_outputs
 from zkv.errors import AccessDeniedError, ZkvError
 
 
-def finish_builds(state: StoreState, rotation: Rotation | None = None) -> Steps[None]:
-    """Finish or roll back the index builds that no client works on, and renew outdated indexes."""
+def finish_builds(state: StoreState, rotation: Rotation | None = None, *, renews: bool = True) -> Steps[None]:
+    """Finish or roll back the index builds that no client works on. With `renews`, also rebuild outdated indexes."""
     names = yield from _names(state, rotation)
     chosen: list[Collection] = []
     for start in range(0, len(names), limits.READ_ROWS):
-        chosen += yield from _with_builds(names[start : start + limits.READ_ROWS])
-    yield from each([_build(state, listed) for listed in chosen])
+        chosen += yield from _with_builds(names[start : start + limits.READ_ROWS], renews=renews)
+    yield from each([_build(state, listed, renews=renews) for listed in chosen])
 
 
 def collect_garbage(state: StoreState, rotation: Rotation | None = None) -> Steps[None]:
@@ -52,23 +52,24 @@ def _names(state: StoreState, rotation: Rotation | None) -> Steps[list[Collectio
     return state.catalogue.all_names() if rotation is None else rotation.next_names()
 
 
-def _has_builds(collection: Collection) -> bool:
-    return not all(index.is_ready for index in collection.indexes) or bool(rebuilds.outdated(collection))
+def _has_builds(collection: Collection, *, renews: bool) -> bool:
+    return not all(index.is_ready for index in collection.indexes) or (renews and bool(rebuilds.outdated(collection)))
 
 
-def _build(state: StoreState, listed: Collection) -> Steps[None]:
+def _build(state: StoreState, listed: Collection, *, renews: bool) -> Steps[None]:
     collection = yield from state.catalogue.without_view(listed.namespace)
     if collection is not None:
         yield from builds.finish_builds(state, collection)
-        yield from rebuilds.renew(state, collection)
+        if renews:
+            yield from rebuilds.renew(state, collection)
 
 
-def _with_builds(names: Sequence[Collection]) -> Steps[list[Collection]]:
+def _with_builds(names: Sequence[Collection], *, renews: bool) -> Steps[list[Collection]]:
     """Select the collections that have builds, by one read of their index rows. If that read fails, select all."""
     keys = index_row_keys([collection.roots[0] for collection in names])
     try:
         rows = yield from read_rows(keys)
         found = [(collection, rows[key]) for collection, key in zip(names, keys, strict=True)]
-        return [one for one, row in found if row is not None and _has_builds(with_indexes(one, row.value, ()))]
+        return [one for one, row in found if row and _has_builds(with_indexes(one, row.value, ()), renews=renews)]
     except (ZkvError, *OF_MALFORMED_ROWS):
         return list(names)

@@ -97,7 +97,7 @@ def drop_abandoned_outputs(state: StoreState, names: Steps[list[Collection]]) ->
 
     Those of release 0.2.0 have no lease, and are dropped when they are a day old.
     """
-    yield from each([_drop_abandoned(state, one.namespace) for one in (yield from names)])
+    yield from each([drop_abandoned(state, one.namespace) for one in (yield from names)])
 
 
 def merge(state: StoreState, target: Namespace, output: Output, results: Iterator[Document]) -> Steps[None]:
@@ -162,7 +162,8 @@ def _definition(collection: Collection | None) -> tuple[object, ...]:
     return collection.options, collection.shard_key, indexes
 
 
-def _drop_abandoned(state: StoreState, namespace: Namespace) -> Steps[None]:
+def drop_abandoned(state: StoreState, namespace: Namespace) -> Steps[None]:
+    """Drop this collection if it is a temporary one whose client has stopped."""
     if is_temporary(namespace):
         is_abandoned = not (yield from Lease(state, namespace.collection.encode()).is_held())
     else:

@@ -66,7 +66,7 @@ def remove(tenant: Tenant) -> Steps[str]:
         if row is None or first not in ("", tenant_id) or not tenant.admits(tenant_id):
             return ""
         first = tenant_id
-        operations = [Delete(tenant.key, row.version), *(yield from removal(tenant, tenant_id))]
+        operations = [*(yield from removal(tenant, tenant_id)), Delete(tenant.key, row.version)]
         try:
             outcome = yield from requests.written(operations, in_parts=True)
         except TooLarge as error:
@@ -84,7 +84,8 @@ def removal(tenant: Tenant, tenant_id: str) -> Steps[list[AtomicOperation]]:
     """Build the operations that remove the collections of a tenant, and mark its rows as garbage.
 
     The same commit must delete or replace the tenant row, on condition of the version that had this id before the call.
-    It fails if a collection is created, renamed or dropped meanwhile. A change of indexes does not matter.
+    It fails if a collection is created, renamed or dropped meanwhile. A change of indexes does not matter. The
+    operations must come first in a commit of several parts, because they check a range.
     """
     prefix = name_key(tenant.database, "")
     rows = yield from rows_with_prefix(prefix)

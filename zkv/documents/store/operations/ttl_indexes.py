@@ -19,6 +19,7 @@ from zkv.documents.store.catalogue.rotation import Rotation
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Index, Namespace, index_row_keys, with_indexes
+from zkv.documents.store.layout.keys import CATALOGUE_NAMES
 from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 from zkv.documents.store.layout.requests import Steps, first_page
 from zkv.documents.store.reading.query_execution import Query
@@ -34,9 +35,9 @@ def has_ttl(collection: Collection) -> bool:
     return any(map(is_ttl, collection.ready_indexes))
 
 
-def collections_with_ttl() -> Steps[list[Namespace]]:
-    """List the collections that have a TTL index. One with a malformed index row is left out."""
-    rotation, found = Rotation(limits.READ_ROWS), []
+def collections_with_ttl(prefix: bytes = CATALOGUE_NAMES) -> Steps[list[Namespace]]:
+    """List the collections of a `Rotation` that have a TTL index. One with a malformed index row is left out."""
+    rotation, found = Rotation(limits.READ_ROWS, prefix), []
     while True:
         names = yield from rotation.next_names()
         keys = index_row_keys([listed.roots[0] for listed in names])

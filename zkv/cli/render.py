@@ -21,7 +21,7 @@ class _Column:
     def __init__(self, name: str, cells: Sequence[object]) -> None:
         values = [cell for cell in cells if cell is not None]
         self.name = name
-        self.texts = [cell_text(cell).translate(_ON_ONE_LINE) for cell in cells]
+        self.texts = [on_one_line(cell_text(cell)) for cell in cells]
         self.width = max(map(_width_of, [name, *self.texts]))
         self.is_numeric = bool(values) and all(isinstance(cell, int | float) for cell in values)
         self.is_empty = not {*self.texts} - {"", "-"}
@@ -104,6 +104,11 @@ def show_fields(row: Mapping[str, object]) -> None:
     width = max(map(len, row))
     for name, value in row.items():
         print(f"{name.replace('_', ' '):<{width}}{_GAP}{cell_text(value)}")
+
+
+def on_one_line(text: str) -> str:
+    """Return the text with an escape for each tab and line end."""
+    return text.translate(_ON_ONE_LINE)
 
 
 def cell_text(cell: object) -> str:

@@ -38,6 +38,7 @@ from zkv.core.protocol.quotas import (
 )
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.protocol.spreading import SpreadAnswer
+from zkv.core.protocol.tenants import TenantUseRequest
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.errors import BadFrame
 from zkv.wire.version_handshake import decode_incompatible_hello
@@ -45,7 +46,9 @@ from zkv.wire.version_handshake import decode_incompatible_hello
 ClientFrame = (
     RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | m.LossRequest | Login | UserRequest
 )
-ToNode: TypeAlias = ClientFrame | TimedRequestFrame | Introduction | LoadRequest | SurveyRequest | PeerFrame
+ToNode: TypeAlias = (
+    ClientFrame | TimedRequestFrame | Introduction | LoadRequest | TenantUseRequest | SurveyRequest | PeerFrame
+)
 ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion | ClosedShards
 StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport | SpeedReport
 _QuotaReply = UseReply | UpgradedUseReply | WeightedUseReply

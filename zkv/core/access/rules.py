@@ -181,7 +181,7 @@ class AccessRules:
 
     def permits_database(self, user: str, right: Right, database: str) -> bool:
         """Whether one grant gives the right on all collections of the database, and so on the app of that name."""
-        name = f"{apps.TABLE}.{database}.*"  # only a final * of a pattern matches this *
+        name = apps.right_name(database)  # only a final * of a pattern matches this *
         return self.permits(user, right, name) or self.permits(user, right, apps.TABLE)
 
     def permits_some_database(self, user: str, right: Right) -> bool:

@@ -40,6 +40,11 @@ def digits_of(database: str) -> bytes:
     return blake2b(database.encode(), digest_size=DIGITS // 2).hexdigest().encode()
 
 
+def right_name(app: str) -> str:
+    """The name by which a right covers an app, with all its collections and tenants."""
+    return f"{TABLE}.{app}.*"
+
+
 def partition(app: str, number: int) -> str:
     """The name of one of an app's partitions. It is never stored or shown."""
     return f"{app}{_IN_PARTITION}{number}"

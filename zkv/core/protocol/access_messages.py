@@ -24,7 +24,7 @@ from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
-from zkv.core.protocol.tenants import MayCreateTenants
+from zkv.core.protocol.tenants import MayCreateTenants, TenantUseRequest
 
 SaslData = Annotated[bytes, Meta(max_length=MESSAGE_BYTES_MAX)]
 Token = Annotated[bytes, Meta(max_length=64)]
@@ -160,6 +160,7 @@ ClientRequest = (
     | m.ClockRequest
     | m.LossRequest
     | LoadRequest
+    | TenantUseRequest
     | AdminFrame
 )
 

@@ -11,7 +11,7 @@ from zkv.core.shardmap.shard_map import ShardMap
 
 HOT_KEYS_MAX: Final = 20
 _SHARDS_MAX: Final = 32  # the busiest ones; their samples are counted for each status
-_SAMPLED_MIN: Final = 3  # fewer samples of a key can be chance
+SAMPLED_MIN: Final = 3  # fewer samples of a key can be chance
 
 HotKey = tuple[int, str, str]  # requests per second, table, key in hexadecimal
 
@@ -34,6 +34,6 @@ def hot_keys(
         sample = samples.keys(shard)
         for partition, count in Counter(sample).most_common(HOT_KEYS_MAX):
             key = user_key(table.partitioner, partition)
-            if count >= _SAMPLED_MIN and key and len(partition) < KEY_BYTES_MAX:
+            if count >= SAMPLED_MIN and key and len(partition) < KEY_BYTES_MAX:
                 found.append((max(rate * count // len(sample), 1), table.name, key.hex()))
     return sorted(found, reverse=True)[:HOT_KEYS_MAX]

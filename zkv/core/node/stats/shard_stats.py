@@ -6,11 +6,14 @@ from zkv import limits
 from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.deleted_versions import replica_bound
+from zkv.core.node.stats.hot_keys import HotKey, hot_keys
 from zkv.core.node.stats.load_split import mostly_writes_tenants
 from zkv.core.node.stats.replica_counts import Size, counts_of
 from zkv.core.node.stats.request_rate import RequestRates
 from zkv.core.node.stats.request_sampler import RequestSampler
+from zkv.core.node.stats.tenant_use import tenant_use
 from zkv.core.protocol.messages import ShardStats
+from zkv.core.protocol.tenants import TenantUseRequest
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -72,6 +75,14 @@ class ShardStatsCollector:
             elif requests >= 0:
                 found.append(ShardStats(shard, range_version, b"", -1, *asked))
         return tuple(found)
+
+    def hot_keys(self, may_read: Callable[[str], bool]) -> list[HotKey]:
+        """The most requested keys of the tables that the caller may read."""
+        return hot_keys(self._asked.samples, self.rates, self._shard_map(), may_read)
+
+    def tenant_use(self, request: TenantUseRequest, may_read: Callable[[str], bool]) -> dict[str, object]:
+        """The metrics that answer the request."""
+        return tenant_use(request, self._host, self._asked.samples, self.rates, self._shard_map(), may_read)
 
     def too_fast(self, stats: Iterable[ShardStats]) -> tuple[ShardId, ...]:
         """Return the shards that are written too fast to be copied.

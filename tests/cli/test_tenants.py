@@ -1,0 +1,106 @@
+"""`zkv tenants`, and the other commands that name tenants."""
+
+import json
+import sys
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+import zkv
+from zkv.cli.main import run
+from zkv.core.formats import apps, tenants
+from zkv.documents.store.operations import tenant_overview
+
+pytestmark = pytest.mark.cluster
+ODD = "<b>a/b.c</b>\x1b[2J\n%41 é"
+Command = Callable[..., str]
+
+
+@pytest.fixture
+def command(zkv_client: zkv.Client, capsys: pytest.CaptureFixture[str]) -> Command:
+    def run_words(*words: str, code: int = 0) -> str:
+        capsys.readouterr()
+        assert run(list(words)) == code
+        return "".join(capsys.readouterr())
+
+    return run_words
+
+
+@pytest.fixture
+def app(zkv_client: zkv.Client) -> zkv.App:
+    """The tenant `large` has the most bytes, ODD the most documents, and `small` the most jobs."""
+    app = zkv_client.app("billing")
+    invoices, notes = app.collection("invoices", per_tenant=True), app.collection("notes", per_tenant=True)
+
+    @app.task(name="send", per_tenant=True)
+    def send() -> None:
+        raise AssertionError("no worker runs")
+
+    for name, documents, size, jobs in ("large", 4, 600_000, 0), (ODD, 9, 1, 1), ("small", 2, 1, 3), ("empty", 0, 0, 0):
+        app.tenants.create(name)
+        with app.tenant(name):
+            for number in range(documents):
+                (invoices if number else notes).insert_one({"_id": number, "text": "x" * size})
+            for _ in range(jobs):
+                send.enqueue()
+    return app
+
+
+def listed(command: Command, *words: str) -> list[Any]:
+    return list(json.loads(command("tenants", "list", "billing", "--json", *words))["tenants"])
+
+
+def test_tenants_are_listed_in_each_order(app: zkv.App, command: Command) -> None:
+    found = [(one["name"], one["collections"], one["documents"], one["jobs"]) for one in listed(command)]
+    assert found == [("large", 2, 4, 0), (ODD, 2, 9, 1), ("small", 2, 2, 3), ("empty", 0, 0, 0)]
+    assert [one["estimated_bytes"] for one in listed(command)] == [pytest.approx(2_400_000, rel=0.2), None, None, None]
+    assert [one["name"] for one in listed(command, "--sort", "jobs", "--limit", "2")] == ["small", ODD]
+    assert [one["name"] for one in listed(command, "--sort", "name")] == [ODD, "empty", "large", "small"]
+    assert "3 more" in command("tenants", "list", "billing", "--limit", "1")
+    assert "too low" not in command("tenants", "list", "billing")
+    assert command("tenants", "list", "other") == "app other has no tenants\n"
+
+
+def test_tenant_is_shown_with_its_collections_and_jobs(
+    app: zkv.App, command: Command, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shown = json.loads(command("tenants", "show", "billing", ODD, "--json"))
+    assert shown["collections"] == [{"collection": "invoices", "documents": 8}, {"collection": "notes", "documents": 1}]
+    assert shown["jobs"] == [{"queue": "tasks:default", "task": "send", "state": "queued", "jobs": 1}]
+    assert app.client.documents(shown["database"]).notes.count_documents({}) == 1
+    assert "has no tenant 'nobody'" in command("tenants", "show", "billing", "nobody", code=1)
+    monkeypatch.setattr(tenant_overview, "JOBS_COUNTED_MAX", 2)
+    assert " 2+" in command("tenants", "show", "billing", "small")
+    assert " 2+" in command("tenants", "list", "billing")
+
+
+def test_name_cannot_control_the_terminal(app: zkv.App, command: Command, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    for words in ("list", "billing"), ("show", "billing", ODD):
+        text = command("tenants", *words)
+        assert "<b>a/b.c</b>\\x1b[2J\\n%41 é" in text
+        assert "\x1b[2J" not in text
+
+
+def test_tenant_is_created_and_dropped(app: zkv.App, command: Command) -> None:
+    command("tenants", "create", "billing", "new")
+    assert "already has" in command("tenants", "create", "billing", "new", code=1)
+    assert "--yes drops tenant 'small'" in command("tenants", "drop", "billing", "small", code=2)
+    assert "small" in app.tenants
+    command("tenants", "drop", "billing", "small", "--yes")
+    assert "has no tenant" in command("tenants", "drop", "billing", "small", "--yes", code=1)
+    command("tenants", "create", "billing", "small")
+    assert [(one["documents"], one["jobs"]) for one in listed(command) if one["name"] == "small"] == [(0, 0)]
+    assert "bytes of UTF-8" in command("tenants", "create", "billing", "", code=2)
+    assert "name of an app" in command("tenants", "list", "billing:acme", code=2)
+
+
+def test_held_jobs_are_released(app: zkv.App, command: Command) -> None:
+    app.tenants.create("copy")
+    held = tenants.encode_record(tenants.Record("0" * tenants.ID_DIGITS, 0, holds_jobs=True))
+    app.client.put(tenants.row_key("billing", "copy"), held, table=apps.TABLE)
+    assert [one["name"] for one in listed(command) if one["holds_jobs"]] == ["copy"]
+    assert command("tenants", "release-jobs", "billing", "copy") == ""
+    assert "were not held" in command("tenants", "release-jobs", "billing", "copy")
+    command("tenants", "release-jobs", "billing", "nobody", code=1)

@@ -5,6 +5,7 @@ describes. Unlike `Queue.counts`, these operations never write, and read a bound
 """
 
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from operator import attrgetter
 from typing import Final, NamedTuple
@@ -12,16 +13,19 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from zkv.core.client import operations as ops
+from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.large_values.reads import get_header, read_range
 from zkv.core.client.queues.queue import QueueCounts, counts_of
 from zkv.core.client.queues.rows import QueueRows, Record, Span, name_of
 from zkv.core.client.queues.task_rows import TaskRows, rows_of
 from zkv.core.client.scan import Scan, ScanPage, ScanRow, encode_cursor
 from zkv.core.client.steps import Steps, result_of
+from zkv.core.client.tasks.listing import present_tenants, tenants_of
+from zkv.core.client.tasks.of_tenants.whole_queue import parts_of
 from zkv.core.client.tasks.pauses import is_paused
-from zkv.core.formats import apps
+from zkv.core.formats import apps, tenants
 from zkv.core.formats.queues import BODY, DELIMITER, LEASE, OF_QUEUE, OF_QUEUE_IF_EMPTY, prefix_of
-from zkv.core.formats.tasks import NONCE_BYTES
+from zkv.core.formats.tasks import NONCE_BYTES, tenant_in
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import CodecError, InvalidRequest, ValueReplaced
@@ -29,6 +33,7 @@ from zkv.limits import QUEUE_NAME_CHARACTERS_MAX
 
 _ROWS_PER_READ: Final = 100  # in the search for the next queue, or for the oldest job
 _COUNTED_MAX: Final = 1_000  # rows of each state, for a QueueStatus
+_TENANT_PAGES: Final = 4  # for the estimate of one partition
 _ID: Final = re.compile(rb"[0-9a-f]{1,12}")  # its first digits; they also bound an estimate
 
 
@@ -85,7 +90,30 @@ def cursor_after(name: bytes, app: str = "") -> str:
 
 
 def count_jobs(rows: QueueRows, most: int) -> Steps[Counted]:
-    """Count a queue's jobs as `Queue.counts` does, but only `most` rows of each kind."""
+    """Count a queue's jobs with those of its tenants, but only about `most` rows of each kind."""
+    return _sum((yield from _count_parts((yield from parts_of(rows)), most)))
+
+
+def _count_parts(parts: Sequence[QueueRows], most: int) -> Steps[list[Counted]]:
+    """The parts share the limit. If only a few reach their share, those are counted again with a larger one."""
+    share = max(most // len(parts), 1)
+    found = yield from concurrently([_count_part(part, share) for part in parts])
+    cut = [place for place, counted in enumerate(found) if counted.at_least]
+    if cut and 2 * len(cut) <= len(parts):
+        again = yield from concurrently([_count_part(parts[place], max(most // len(cut), 1)) for place in cut])
+        for place, counted in zip(cut, again, strict=True):
+            found[place] = counted
+    return found
+
+
+def _sum(found: Sequence[Counted]) -> Counted:
+    counts = QueueCounts(*map(sum, zip(*[one.counts for one in found], strict=True)))
+    at_least = [state for state in counts._fields if any(state in one.at_least for one in found)]
+    return Counted(counts, at_least, min([one.ready_ms for one in found if one.ready_ms is not None], default=None))
+
+
+def _count_part(rows: QueueRows, most: int) -> Steps[Counted]:
+    """Count as `Queue.counts` does, but only `most` rows of each kind."""
     first_later = rows.timed_key((yield from rows.read_now_ms()) + 1)
     due = yield from _first_rows(rows.table, Span(rows.timed.start, first_later), most)
     later = yield from _first_rows(rows.table, Span(first_later, rows.timed.end), most)
@@ -119,13 +147,11 @@ def count_jobs(rows: QueueRows, most: int) -> Steps[Counted]:
 def read_status(table: str, name: str, wall_ms: int, app: str = "") -> Steps[QueueStatus]:
     """Return the status of a queue at this time of day. The length of a long queue is an estimate."""
     rows = rows_of(table, name, app)
-    counts, at_least, ready_ms = yield from count_jobs(rows, _COUNTED_MAX)
-    length, dead = sum(counts) - counts.dead, counts.dead
+    parts = yield from parts_of(rows)
+    found = yield from _count_parts(parts, _COUNTED_MAX)
+    counts, at_least, ready_ms = _sum(found)
+    length = sum((yield from concurrently([*map(_length, parts, found)])))
     is_estimated = any(state != "dead" for state in at_least)
-    if is_estimated:
-        if "dead" in at_least:
-            dead = yield from _estimate(table, rows.dead.start)
-        length = max(length, (yield from _estimate(table, rows.body_key(""))) - dead)
     has_unread_backlog = "ready" in at_least and "claimed" not in at_least  # all that were read can be cancelled
     oldest_s = None if counts.ready or has_unread_backlog else 0.0
     if ready_ms is not None:
@@ -134,11 +160,35 @@ def read_status(table: str, name: str, wall_ms: int, app: str = "") -> Steps[Que
     return QueueStatus(name, length, is_estimated, oldest_s, counts, at_least, app, paused)
 
 
-def dead_records(rows: QueueRows, after: str | None) -> Steps[list[Record]]:
-    """Return the records of the next dead letters without their values, or none at the end. Raises CodecError."""
-    start = rows.dead.start if after is None else rows.dead_key(after) + b"\0"
-    found = yield from _first_rows(rows.table, Span(start, rows.dead.end), _ROWS_PER_READ)
-    return [replace(rows.record(row), id=row[0][len(rows.dead.start) :].decode(errors="replace")) for row in found.rows]
+def _length(rows: QueueRows, counted: Counted) -> Steps[int]:
+    length, dead = sum(counted.counts) - counted.counts.dead, counted.counts.dead
+    if all(state == "dead" for state in counted.at_least):
+        return length
+    estimate = _estimate_of_tenants if rows.partition else _estimate
+    if "dead" in counted.at_least:
+        dead = yield from estimate(rows.table, rows.dead.start)
+    return max(length, (yield from estimate(rows.table, rows.body_key(""))) - dead)
+
+
+def dead_records(rows: QueueRows, after: str | None, tenant_id: str = "") -> Steps[list[Record]]:
+    """Return the records of the next dead letters without their values, or none at the end. Raises CodecError.
+
+    A partition gives those of the tenant with this ID, or else of all tenants that exist.
+    """
+    start, end = rows.dead_key(tenant_id), after_prefix(rows.dead_key(tenant_id))
+    if after is not None:
+        start = max(start, rows.dead_key(after) + b"\0")
+    while start < end and (found := (yield from _first_rows(rows.table, Span(start, end), _ROWS_PER_READ)).rows):
+        records = [
+            replace(rows.record(row), id=row[0][len(rows.dead.start) :].decode(errors="replace")) for row in found
+        ]
+        if rows.partition:
+            present = yield from present_tenants(rows, tenants_of(records))
+            records = [record for record in records if tenant_in(record.id) in present]
+        if records:
+            return records
+        start = found[-1][0] + b"\0"
+    return []
 
 
 def dead_record(rows: QueueRows, job_id: str) -> Steps[Record | None]:
@@ -163,13 +213,32 @@ def _before_names(app: str) -> bytes:
     return apps.queues_prefix(app) if app else b""
 
 
+def _estimate_of_tenants(table: str, prefix: bytes) -> Steps[int]:
+    """Estimate the number of keys PREFIX + TENANT + ID from a few pages. Each ends in a tenant that is estimated."""
+    total, start = 0, prefix
+    for _ in range(_TENANT_PAGES):
+        page = yield from _first_page(
+            Scan(table, start=start, end=after_prefix(prefix), page_size=_ROWS_PER_READ, headers=True)
+        )
+        if page.position is None:
+            return total + len(page.rows)
+        last = page.position[: len(prefix) + tenants.ID_DIGITS]
+        of_last = sum([key.startswith(last) for key, _, _ in page.rows])
+        total += len(page.rows) - of_last + _whole(of_last, page.position, len(last))
+        start = after_prefix(last)
+    return _whole(total, start, len(prefix))
+
+
+def _whole(count: int, position: bytes, digits_at: int) -> int:
+    """Extend the `count` of the keys before a position, which has random digits, to all keys."""
+    end = _ID.match(position, digits_at)
+    return count if end is None else (count << 4 * len(end[0])) // (int(end[0], 16) + 1)
+
+
 def _estimate(table: str, prefix: bytes) -> Steps[int]:
     """Estimate the number of keys PREFIX + ID from one page. Ids are random, so its end shows what part it is."""
     page = yield from _first_page(Scan(table, prefix=prefix, page_size=_COUNTED_MAX, headers=True))
-    end = _ID.match(page.position or b"", len(prefix))
-    if end is None:
-        return len(page.rows)
-    return (len(page.rows) << 4 * len(end[0])) // (int(end[0], 16) + 1)
+    return _whole(len(page.rows), page.position or b"", len(prefix))
 
 
 def _first_page(scan: Scan) -> Steps[ScanPage]:

@@ -10,14 +10,16 @@ from typing import Final
 
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
-from zkv.core.client.queues.rows import Span
+from zkv.core.client.queues.rows import Record, Span
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.tasks.inventory import stored_queues
+from zkv.core.client.tasks.listing import present_tenants, tenants_of
+from zkv.core.client.tasks.of_tenants.whole_queue import parts_of
 from zkv.core.client.tasks.overview import read_overview
 from zkv.core.client.tasks.pauses import is_paused
-from zkv.core.formats import apps, tasks
+from zkv.core.formats import apps, tasks, tenants
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import CodecError, InvalidRequest
 from zkv.monitoring.apps import find_app
@@ -42,7 +44,10 @@ def find_task_problems(state: ClusterState, app: str | None = None) -> Steps[lis
 
 def problems_of_queue(rows: TaskRows, wall_ms: int) -> Steps[list[TaskProblem]]:
     """Search one queue at this time of the cluster. Raises CodecError or InvalidRequest for a foreign row."""
-    unserved, failed = yield from concurrently([_unserved(rows, wall_ms), _with_new_letters(rows, wall_ms)])
+    parts = yield from parts_of(rows)
+    searches = [_unserved(parts, wall_ms), *[_with_new_letters(part, wall_ms) for part in parts]]
+    unserved, *with_letters = yield from concurrently(searches)
+    failed = set[str]().union(*with_letters)
     found = [TaskProblem(Kind.JOBS_UNSERVED, rows.app, rows.name, task) for task in sorted(unserved)]
     return found + [TaskProblem(Kind.DEAD_LETTERS, rows.app, rows.name, task) for task in sorted(failed)]
 
@@ -57,7 +62,9 @@ def _all_apps() -> Steps[list[str]]:
     return sorted(names)
 
 
-def _unserved(rows: TaskRows, wall_ms: int) -> Steps[set[str]]:
+def _unserved(parts: Sequence[TaskRows], wall_ms: int) -> Steps[set[str]]:
+    """The first part is the app's own queue. It has the workers of all parts, with the tags of both modes."""
+    rows = parts[0]
     if (yield from is_paused(rows)):
         return set()
     leases = yield from rows.all_rows(rows.workers)
@@ -66,14 +73,27 @@ def _unserved(rows: TaskRows, wall_ms: int) -> Steps[set[str]]:
     def is_served(tag: str) -> bool:
         return any(worker.may_have(tag) for worker in workers)
 
-    due = yield from _first_due(rows, wall_ms)
-    due += yield from _first_in_subqueues(rows, is_served)
-    records = [rows.record(row) for row in due]
-    names = {one.task for one in records if not is_served(one.id[-tasks.TAG_DIGITS :])}
+    names = set[str]().union(*(yield from concurrently([_unserved_in(part, wall_ms, is_served) for part in parts])))
     if not workers:  # only a worker gives a tick its job
         schedules = (yield from read_overview(rows, _PAGE_ROWS)).schedules
         names |= {one.schedule.task for one in schedules if one.next_ms is not None and one.next_ms <= wall_ms}
     return names
+
+
+def _unserved_in(rows: TaskRows, wall_ms: int, is_served: Callable[[str], bool]) -> Steps[set[str]]:
+    due = yield from _first_due(rows, wall_ms)
+    due += yield from _first_in_subqueues(rows, is_served)
+    records = [one for one in map(rows.record, due) if not is_served(one.id[-tasks.TAG_DIGITS :])]
+    return (yield from _labels(rows, records, also_held=False))
+
+
+def _labels(rows: TaskRows, records: list[Record], *, also_held: bool) -> Steps[set[str]]:
+    """The tasks of these jobs. Those of dropped tenants do not count, nor unless `also_held` those that are held."""
+    if rows.partition:
+        present = yield from present_tenants(rows, tenants_of(records))
+        counted = {tenant_id for tenant_id, tenant in present.items() if also_held or not tenant.holds_jobs}
+        records = [one for one in records if tasks.tenant_in(one.id) in counted]
+    return {rows.label_of(one.task) for one in records}
 
 
 def _first_due(rows: TaskRows, wall_ms: int) -> Steps[list[ScanRow]]:
@@ -87,11 +107,12 @@ def _first_due(rows: TaskRows, wall_ms: int) -> Steps[list[ScanRow]]:
 
 
 def _first_in_subqueues(rows: TaskRows, is_served: Callable[[str], bool]) -> Steps[list[ScanRow]]:
-    """Read the first records of each unserved task, and skip those of the others."""
+    """Read the first records of each unserved task, and skip those of the others. A partition has them by tenant."""
     found: list[ScanRow] = []
+    digits = tasks.TAG_DIGITS + (tenants.ID_DIGITS if rows.partition else 0)
     start, end = rows.subqueues
     while start < end and (first := (yield from rows.front(Span(start, end), 1)).rows):
-        prefix = first[0][0][: len(rows.subqueues.start) + tasks.TAG_DIGITS]
+        prefix = first[0][0][: len(rows.subqueues.start) + digits]
         start = after_prefix(prefix)
         if not is_served(prefix[-tasks.TAG_DIGITS :].decode(errors="replace")):
             found += yield from _first_jobs(rows, Span(prefix, start))
@@ -123,8 +144,8 @@ def _with_new_letters(rows: TaskRows, wall_ms: int) -> Steps[set[str]]:
     hints = yield from rows.front(Span(prefix, after_prefix(prefix)), _PAGE_ROWS)
     last = yield from _existing(rows, [rows.dead.start + value for _, _, value in hints.rows])
     first = [rows.record(row) for row in (yield from rows.front(rows.dead, _PAGE_ROWS)).rows]
-    recent = {one.task for one in first if abs(wall_ms - one.time_ms) < tasks.NEW_LETTER_MS}
-    return recent | {rows.record(row).task for row in last}
+    recent = [one for one in first if abs(wall_ms - one.time_ms) < tasks.NEW_LETTER_MS]
+    return (yield from _labels(rows, [*recent, *map(rows.record, last)], also_held=True))
 
 
 def _existing(rows: TaskRows, keys: Sequence[bytes]) -> Steps[list[ScanRow]]:

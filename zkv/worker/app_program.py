@@ -112,7 +112,7 @@ class _TaskCallee:
 
 class _TaskAttempt(Attempt):
     def __init__(self, callee: _TaskCallee, job: TaskJob) -> None:
-        title = f"job {job.record.shown_id} of {callee.title}"
+        title = f"job {job.record.reference} of {callee.title}"
         super().__init__(callee.task.function, title, job.record.attempts, callee.time_limit_s)
         self._task = callee.task
         self._left = callee.left
@@ -227,7 +227,7 @@ class _TaskAttempt(Attempt):
             return Ending(Way.RELEASED)
         if isinstance(error, WouldDrop):
             self.error = error
-            return self._left.leave(self._job.record.shown_id, error, self._job.claim_answered_ms)
+            return self._left.leave(self._job.record.reference, error, self._job.claim_answered_ms)
         return ending_of(
             error, result=self._result, final=self._final, unawaited=self._unawaited, transaction=self._transaction
         )

@@ -218,15 +218,15 @@ class Pool:
 
     def _end_revoked(self, work: Work) -> None:
         cause = "this worker has lost its lease, and another one has taken the job"
-        LOG.warning("job %s of %s was ended: %s", work.job.record.shown_id, work.callee.title, cause)
+        LOG.warning("job %s of %s was ended: %s", work.job.record.reference, work.callee.title, cause)
         self._end(work, Ending(Way.COMMITTED))
 
     def _end_without_report(self, work: Work, ending: Ending) -> None:
         record = work.job.record
         if ending.way is Way.RELEASED:
-            LOG.info("job %s of %s is given back", record.shown_id, work.callee.title)
+            LOG.info("job %s of %s is given back", record.reference, work.callee.title)
         else:
-            log_failure(f"job {record.shown_id} of {work.callee.title}", record.attempts, ending.error)
+            log_failure(f"job {record.reference} of {work.callee.title}", record.attempts, ending.error)
             self._culprits.append(record.id)
         self._end(work, ending)
 

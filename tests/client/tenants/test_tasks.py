@@ -55,7 +55,7 @@ def test_a_job_stores_nothing_after_its_tenant_was_replaced(app: zkv.App, caplog
         job = late.using(id="once").enqueue()
     with pytest.raises(zkv.NoSuchTenant):
         run_jobs(app)
-    assert f"job {job.id} in tenant 'a' of task late has failed" in caplog.text
+    assert f"job {job.id}@a of task late has failed" in caplog.text
     assert (shared.count_documents({}), list(app.jobs()), run_jobs(app)) == (0, [], 0)
     for call in job.status, job.cancel, job.result:
         with pytest.raises(zkv.NoSuchTenant):

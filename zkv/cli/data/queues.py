@@ -3,7 +3,7 @@
 import json
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext
 from itertools import islice, starmap
 from textwrap import indent
@@ -20,10 +20,11 @@ from zkv.client.queues import wall_ms
 from zkv.client.runners import run
 from zkv.client.tasks.selection import JobSelection
 from zkv.core.client.app_start import require_app_name
-from zkv.core.client.queues.rows import QueueRows, Record
+from zkv.core.client.queues.rows import QueueRows, Record, Span, reference_of
 from zkv.core.client.queues.task_rows import TaskRows, rows_of
-from zkv.core.client.tasks.bulk import Action, change_all
-from zkv.core.client.tasks.listing import STATES, JobFilter
+from zkv.core.client.tasks.bulk import Action, change_all, change_letter
+from zkv.core.client.tasks.listing import STATES, JobFilter, ListedJob
+from zkv.core.client.tasks.of_tenants.whole_queue import choose, locate, part_of
 from zkv.core.client.tasks.stored_job import StoredJob
 from zkv.core.formats import apps
 from zkv.core.formats.queues import DELIMITER
@@ -51,9 +52,10 @@ AppOption = Annotated[str | None, typer.Option("--app", metavar="NAME", help="Th
 QueueArgument = Annotated[
     str, typer.Argument(metavar="QUEUE", help="Name of the queue, such as mail or tasks:default.")
 ]
-IdsArgument = Annotated[list[str] | None, typer.Argument(metavar="[ID]...", help="IDs of jobs.")]
+IdsArgument = Annotated[list[str] | None, typer.Argument(metavar="[ID]...", help="IDs of jobs, or ID@TENANT.")]
 AllOption = Annotated[bool, typer.Option("--all", help="All such jobs of the queue, in place of IDs.")]
 TaskOption = Annotated[str | None, typer.Option("--task", metavar="NAME", help="Only the jobs of this task.")]
+TenantOption = Annotated[str | None, typer.Option("--tenant", metavar="NAME", help="Only the jobs of this tenant.")]
 StateOption = Annotated[str | None, typer.Option("--state", metavar="STATE", help=f"One of {', '.join(STATES)}.")]
 TaskQueueArgument = Annotated[str, typer.Argument(metavar="QUEUE", help="A queue of tasks, such as tasks:default.")]
 OwnerOption = Annotated[str, typer.Option("--app", metavar="NAME", help="The app that has the queue.")]
@@ -147,6 +149,7 @@ def show(
     ids: IdsArgument = None,
     limit: Annotated[int, typer.Option(metavar="N", min=1, help="Show at most this many.")] = 100,
     after: Annotated[str | None, typer.Option(metavar="ID", help="Begin after this dead letter.")] = None,
+    tenant: TenantOption = None,
     table: o.TableOption = _TABLE,
     of_app: AppOption = None,
     address: o.AddressOption = o.ADDRESS,
@@ -162,12 +165,13 @@ def show(
     """
     if ids and (after is not None or len(ids) > limit):
         raise typer.BadParameter("IDs cannot be combined with --after, or exceed --limit")
+    _refuse_ids_with(ids, tenant)
     with o.connected(address, timeout) as client:
         rows = _open(client, table, of_app, name)
         if ids:
             _show_named(client, rows, ids, as_json=as_json)
             return
-        letters = list(islice(_dead_records(client, rows, after), limit + 1))
+        letters = list(islice(_dead_records(client, rows, after, tenant), limit + 1))
         if as_json:
             print_json_array(starmap(_letter_fields, _with_values(client, rows, letters[:limit], None)))
         else:
@@ -175,7 +179,7 @@ def show(
             cells = [_letter_cells(rows, *letter) for letter in _with_values(client, rows, latest, _CELL_BYTES)]
             show_rows(cells, as_json=False, spare=["value", "attempts"])
     if len(letters) > limit:
-        note(f"there are more, of any age: raise --limit, or continue with --after {letters[limit - 1].id}")
+        note(f"there are more, of any age: raise --limit, or continue with --after {letters[limit - 1].reference}")
     elif not letters and not as_json:
         note(f"no dead letters{_name_hint(rows)}")
 
@@ -186,6 +190,7 @@ def requeue(
     ids: IdsArgument = None,
     every: AllOption = False,
     task: TaskOption = None,
+    tenant: TenantOption = None,
     table: o.TableOption = _TABLE,
     of_app: AppOption = None,
     address: o.AddressOption = o.ADDRESS,
@@ -195,9 +200,9 @@ def requeue(
 
     Example: zkv queues requeue mail --all
     """
-    chosen = _choice(ids, JobFilter(task), every=every)
+    chosen = _choice(ids, JobFilter(task), tenant, every=every)
     with o.connected(address, timeout) as client:
-        _change(client, _open(client, table, of_app, name), "requeue", chosen)
+        _change(client, _open(client, table, of_app, name), "requeue", chosen, tenant)
 
 
 @app.command()
@@ -206,6 +211,7 @@ def discard(
     ids: IdsArgument = None,
     every: AllOption = False,
     task: TaskOption = None,
+    tenant: TenantOption = None,
     yes: o.YesOption = False,
     table: o.TableOption = _TABLE,
     of_app: AppOption = None,
@@ -216,10 +222,12 @@ def discard(
 
     Example: zkv queues discard mail 5f0c2a9e41d7b3861c0e9a47
     """
-    chosen = _choice(ids, JobFilter(task), every=every)
-    o.confirm(f"Delete all dead letters{_of_task(task)} of queue {name}?", yes=yes or not every, effect="deletes them")
+    chosen = _choice(ids, JobFilter(task), tenant, every=every)
+    o.confirm(
+        f"Delete all dead letters{_of_task(task, tenant)} of queue {name}?", yes=yes or not every, effect="deletes them"
+    )
     with o.connected(address, timeout) as client:
-        _change(client, _open(client, table, of_app, name), "discard", chosen)
+        _change(client, _open(client, table, of_app, name), "discard", chosen, tenant)
 
 
 @app.command()
@@ -227,6 +235,7 @@ def jobs(
     of_app: OwnerOption,
     name: Annotated[str | None, typer.Argument(metavar="[QUEUE]", help="Only this queue of tasks.")] = None,
     task: TaskOption = None,
+    tenant: TenantOption = None,
     state: StateOption = None,
     limit: Annotated[int, typer.Option(metavar="N", min=1, help="Show at most this many.")] = 100,
     address: o.AddressOption = o.ADDRESS,
@@ -239,10 +248,12 @@ def jobs(
     """
     queue = None if name is None else _task_rows(of_app, name).queue
     with o.connected(address, timeout) as client:
-        selection = JobSelection(client.app(of_app)._tasks, task, state, queue)
+        owner = client.app(of_app)
+        with nullcontext() if tenant is None else owner.tenant(tenant):
+            selection = JobSelection(owner._tasks, task, state, queue)
         has_table = apps.TABLE in ShardMap(client.shard_map()).tables_by_name  # the app would create it
         selected = iter(selection if has_table else ())
-        found = (job._asdict() | {"queue": QUEUE_PREFIX + job.queue} for job in islice(selected, limit))
+        found = map(_job_fields, islice(selected, limit))
         if as_json:
             print_json_array(found)
         elif cells := [*map(_job_cells, found)]:
@@ -260,6 +271,7 @@ def cancel(
     ids: IdsArgument = None,
     every: AllOption = False,
     task: TaskOption = None,
+    tenant: TenantOption = None,
     state: StateOption = None,
     yes: o.YesOption = False,
     address: o.AddressOption = o.ADDRESS,
@@ -269,11 +281,11 @@ def cancel(
 
     Example: zkv queues cancel tasks:default --app shop --all --task send_invoice
     """
-    rows, chosen = _task_rows(of_app, name), _choice(ids, JobFilter(task, state), every=every)
-    question = f"Cancel all {state or 'waiting'} jobs{_of_task(task)} of queue {name}?"
+    rows, chosen = _task_rows(of_app, name), _choice(ids, JobFilter(task, state), tenant, every=every)
+    question = f"Cancel all {state or 'waiting'} jobs{_of_task(task, tenant)} of queue {name}?"
     o.confirm(question, yes=yes or not every, effect="cancels them")
     with o.connected(address, timeout) as client:
-        _change(client, rows, "cancel", chosen)
+        _change(client, rows, "cancel", chosen, tenant)
 
 
 @app.command()
@@ -283,6 +295,7 @@ def run_now(
     ids: IdsArgument = None,
     every: AllOption = False,
     task: TaskOption = None,
+    tenant: TenantOption = None,
     state: StateOption = None,
     yes: o.YesOption = False,
     address: o.AddressOption = o.ADDRESS,
@@ -292,11 +305,11 @@ def run_now(
 
     Example: zkv queues run-now tasks:default --app shop --all --state retrying
     """
-    rows, chosen = _task_rows(of_app, name), _choice(ids, JobFilter(task, state), every=every)
-    question = f"Run all {state or 'delayed and retrying'} jobs{_of_task(task)} of queue {name} now?"
+    rows, chosen = _task_rows(of_app, name), _choice(ids, JobFilter(task, state), tenant, every=every)
+    question = f"Run all {state or 'delayed and retrying'} jobs{_of_task(task, tenant)} of queue {name} now?"
     o.confirm(question, yes=yes or not every, effect="queues them")
     with o.connected(address, timeout) as client:
-        _change(client, rows, "run_now", chosen)
+        _change(client, rows, "run_now", chosen, tenant)
 
 
 @app.command()
@@ -338,13 +351,19 @@ def _task_rows(of_app: str, name: str) -> TaskRows:
     return rows
 
 
+def _job_fields(job: ListedJob) -> dict[str, Any]:
+    fields = job._asdict() | {"id": reference_of(job.id, job.tenant), "queue": QUEUE_PREFIX + job.queue}
+    return fields | ({} if job.tenant is None else {"tenant": job.tenant})
+
+
 def _job_cells(job: dict[str, Any]) -> dict[str, object]:
+    job.pop("tenant", None)  # the id shows it
     arguments = "..." if job["arguments"] is None else json.dumps(job["arguments"], ensure_ascii=False)
     return _with_dates(job) | {"error": _cell(job["error"]), "arguments": _cell(arguments)}
 
 
-def _of_task(task: str | None) -> str:
-    return "" if task is None else f" of task {task}"
+def _of_task(task: str | None, tenant: str | None) -> str:
+    return ("" if task is None else f" of task {task}") + ("" if tenant is None else f" of tenant {tenant!r}")
 
 
 def _table_of(table: str, of_app: str | None) -> str:
@@ -432,7 +451,7 @@ def _cells(queue: QueueStatus) -> dict[str, object]:
 
 
 def _show_named(client: zkv.Client, rows: QueueRows, ids: list[str], *, as_json: bool) -> None:
-    records = {job_id: run(client.ask, dead_record(rows, job_id)) for job_id in ids}
+    records = {job_id: run(client.ask, dead_record(*run(client.ask, locate(rows, job_id)))) for job_id in ids}
     letters = starmap(_letter_fields, _with_values(client, rows, [*filter(None, records.values())], None))
     if as_json:
         print_json_array(letters)
@@ -455,17 +474,17 @@ def _with_values(
 ) -> Iterator[tuple[Record, bytes]]:
     """Yield each dead letter that still exists with its value. The values are read one at a time."""
     for record in records:
-        if (value := run(client.ask, read_value(rows, record.id, bytes_max))) is not None:
+        if (value := run(client.ask, read_value(part_of(rows, record.tenant), record.id, bytes_max))) is not None:
             yield record, value
 
 
 def _letter_fields(record: Record, value: bytes) -> dict[str, object]:
-    first = {"id": record.id, "attempts": record.attempts, "error": record.note, **json_field("value", value)}
+    first = {"id": record.reference, "attempts": record.attempts, "error": record.note, **json_field("value", value)}
     return {**first, "task": record.task, "failed_at": record.time_ms / 1_000 or None, "traceback": record.traceback}
 
 
 def _letter_cells(rows: QueueRows, record: Record, value: bytes) -> dict[str, object]:
-    first = {"id": record.id, "attempts": record.attempts, "failed_at": record.time_ms / 1_000 or None}
+    first = {"id": record.reference, "attempts": record.attempts, "failed_at": record.time_ms / 1_000 or None}
     task = {"task": record.task} if isinstance(rows, TaskRows) else {}
     texts = {"error": _cell(record.note), "value": _cell(value.decode(errors="backslashreplace"))}
     return {**_with_dates(first), **task, **texts}
@@ -482,7 +501,13 @@ def _open(client: zkv.Client, table: str, of_app: str | None, name: str) -> Queu
     return rows_of(table, name, app=of_app or "")
 
 
-def _choice(ids: list[str] | None, chosen: JobFilter, *, every: bool) -> list[str] | JobFilter:
+def _refuse_ids_with(ids: list[str] | None, tenant: str | None) -> None:
+    if ids and tenant is not None:
+        raise typer.BadParameter("IDs cannot be combined with --tenant; write each as ID@TENANT")
+
+
+def _choice(ids: list[str] | None, chosen: JobFilter, tenant: str | None, *, every: bool) -> list[str] | JobFilter:
+    _refuse_ids_with(ids, tenant)
     if bool(ids) == every:
         raise typer.BadParameter("give either IDs or --all")
     if ids and chosen != JobFilter():
@@ -490,29 +515,35 @@ def _choice(ids: list[str] | None, chosen: JobFilter, *, every: bool) -> list[st
     return ids or chosen
 
 
-def _change(client: zkv.Client, rows: QueueRows, action: Action, chosen: list[str] | JobFilter) -> None:
+def _change(
+    client: zkv.Client, rows: QueueRows, action: Action, chosen: list[str] | JobFilter, tenant: str | None
+) -> None:
     """Change the chosen jobs. Each is printed at once, so an error hides no earlier change."""
     kind = {"cancel": "waiting job", "run_now": "delayed job"}.get(action, "dead letter")
     if isinstance(chosen, JobFilter):
-        if not _change_all(client, rows, action, chosen):
-            note(f"no {kind}s{_of_task(chosen.task)}{_name_hint(rows)}")
+        parts, tenant_id = run(client.ask, choose(rows, tenant))
+        if not _change_all(client, parts, action, chosen._replace(tenant_id=tenant_id)):
+            note(f"no {kind}s{_of_task(chosen.task, tenant)}{_name_hint(rows)}")
         return
     missing = []
     for job_id in chosen:
-        if _change_one(client, rows, action, job_id):
+        if _change_one(client, action, *run(client.ask, locate(rows, job_id))):
             print(_DONE[action], job_id)
         else:
             missing.append(job_id)
     if action == "cancel" and missing:
         assert isinstance(rows, TaskRows)
         for job_id in missing:
-            state = run(client.ask, StoredJob(rows, job_id).status()).state
+            state = run(client.ask, StoredJob(*run(client.ask, locate(rows, job_id))).status()).state
             note(f"zkv: not cancelled: job {job_id} is {state}{_CANCEL_ADVICE.get(state, '')}")
         raise typer.Exit(o.NO_SUCH_KEY)
     _require_found(rows, missing, kind)
 
 
-def _change_one(client: zkv.Client, rows: QueueRows, action: Action, job_id: str) -> bool:
+def _change_one(client: zkv.Client, action: Action, rows: QueueRows, job_id: str) -> bool:
+    if action in ("requeue", "discard") and rows.partition:
+        letters = run(client.ask, rows.all_rows(Span(rows.dead_key(job_id), rows.dead_key(job_id) + b"\0")))
+        return bool(letters) and run(client.ask, change_letter(rows, action, letters[0], wall_ms()))
     if action in ("requeue", "discard"):
         queue = client.app(rows.app).queue(rows.name) if rows.app else client.queue(rows.name, table=rows.table)
         return queue.requeue(job_id) if action == "requeue" else queue.discard(job_id)
@@ -521,7 +552,7 @@ def _change_one(client: zkv.Client, rows: QueueRows, action: Action, job_id: str
     return run(client.ask, job.cancel() if action == "cancel" else job.run_now(wall_ms()))
 
 
-def _change_all(client: zkv.Client, rows: QueueRows, action: Action, chosen: JobFilter) -> int:
+def _change_all(client: zkv.Client, parts: Sequence[QueueRows], action: Action, chosen: JobFilter) -> int:
     """A terminal shows the IDs as they are committed, or a progress bar if they are redirected."""
     output, verb = sys.stdout, _DONE[action]  # the bar replaces sys.stdout
     with nullcontext(lambda _: None) if is_terminal(output) else progress(f"jobs {verb}", None, None) as show_count:
@@ -530,7 +561,7 @@ def _change_all(client: zkv.Client, rows: QueueRows, action: Action, chosen: Job
             print("".join([f"{verb} {job_id}\n" for job_id in ids]), end="", file=output, flush=True)
             show_count(count)
 
-        return run(client.ask, change_all([rows], action, chosen, wall_ms, report))
+        return run(client.ask, change_all(parts, action, chosen, wall_ms, report))
 
 
 def _require_found(rows: QueueRows, missing: list[str], kind: str = "dead letter") -> None:
@@ -545,7 +576,12 @@ def _name_hint(rows: QueueRows) -> str:
     return f"; for the jobs of tasks, name the queue {QUEUE_PREFIX}{rows.name}" if rows.app else ""
 
 
-def _dead_records(client: zkv.Client, rows: QueueRows, after: str | None) -> Iterator[Record]:
-    while records := run(client.ask, dead_records(rows, after)):
-        yield from records
-        after = records[-1].id
+def _dead_records(client: zkv.Client, rows: QueueRows, after: str | None, tenant: str | None) -> Iterator[Record]:
+    parts, tenant_id = run(client.ask, choose(rows, tenant))
+    first, after = (rows, None) if after is None else run(client.ask, locate(rows, after))
+    order = ["", *apps.partitions(rows.app)].index
+    for part in [part for part in parts if order(part.partition) >= order(first.partition)]:
+        last = after if part.partition == first.partition else None
+        while records := run(client.ask, dead_records(part, last, tenant_id)):
+            yield from records
+            last = records[-1].id

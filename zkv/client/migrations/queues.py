@@ -6,7 +6,8 @@ from zkv.client.tasks.signature import WouldDrop
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.steps import Steps
 from zkv.core.client.tasks.inventory import drop_schedule, stored_queues, stored_schedules, task_names, visit_jobs
-from zkv.core.formats.tasks import TAG_DIGITS
+from zkv.core.client.tasks.of_tenants.whole_queue import parts_of
+from zkv.core.formats.tasks import TAG_DIGITS, without_tenant
 from zkv.errors import InvalidRequest
 
 
@@ -18,7 +19,7 @@ def migrate_queues(tasks: AppTasks, report: MigrationReport, *, prune: bool) -> 
         rows = TaskRows(tasks.name, queue)
         yield from _schedules(rows, tasks, report, prune=prune)
         if report.is_check:
-            yield from _check_jobs(rows, tasks, report)
+            yield from _check_jobs((yield from parts_of(rows)), tasks, report)
 
 
 def _unusable_tasks(tasks: AppTasks) -> list[MigrationFinding]:
@@ -35,7 +36,9 @@ def _unusable_tasks(tasks: AppTasks) -> list[MigrationFinding]:
 
 def _schedules(rows: TaskRows, tasks: AppTasks, report: MigrationReport, *, prune: bool) -> Steps[None]:
     """A changed expression needs no step, because the first new worker replaces it."""
-    queues = {name: one.options.queue for name, one in tasks.by_name.items() if one.options.schedule is not None}
+    queues = {
+        one.options.label: one.options.queue for one in tasks.by_name.values() if one.options.schedule is not None
+    }
     for schedule in (yield from stored_schedules(rows)):
         if queues.get(schedule.task) == rows.queue:
             continue
@@ -45,13 +48,15 @@ def _schedules(rows: TaskRows, tasks: AppTasks, report: MigrationReport, *, prun
         (report.steps if prune else report.undeclared).append(MigrationFinding("schedule", schedule.task, what))
 
 
-def _check_jobs(rows: TaskRows, tasks: AppTasks, report: MigrationReport) -> Steps[None]:
+def _check_jobs(parts: list[TaskRows], tasks: AppTasks, report: MigrationReport) -> Steps[None]:
+    """A task that has changed its mode is another task, so its earlier jobs are reported."""
+    rows = parts[0]
     by_tag = {task.options.tag: task for task in tasks.by_name.values()}
     is_served = any(task.options.queue == rows.queue for task in by_tag.values())
     gone: list[MigrationFinding] = []
 
-    def check(job_id: str, data: bytes) -> None:
-        tag = job_id[-TAG_DIGITS:]
+    def check(stored_id: str, data: bytes) -> None:
+        tag, job_id = stored_id[-TAG_DIGITS:], without_tenant(stored_id)
         if (task := by_tag.get(tag)) is None:
             count_in(gone, MigrationFinding("jobs", tag, "the code has no such task"), [job_id])
             return
@@ -65,8 +70,11 @@ def _check_jobs(rows: TaskRows, tasks: AppTasks, report: MigrationReport) -> Ste
             finding = MigrationFinding("jobs", task.name, "the arguments no longer fit", detail=detail)
             count_in(report.problems, finding, [job_id])
 
-    yield from visit_jobs(rows, check)
-    names = (yield from task_names(rows)) if gone else {}
+    names: dict[str, str] = {}
+    for part in parts:
+        yield from visit_jobs(part, check)
+        if any(finding.subject not in names for finding in gone):
+            names |= yield from task_names(part)
     for finding in gone:
         finding.subject = names.get(finding.subject, "unknown task")
     report.problems += gone

@@ -13,8 +13,9 @@ from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.steps import Steps
 from zkv.core.client.tasks import pauses
 from zkv.core.client.tasks.bulk import Action, change_all, states_for
-from zkv.core.client.tasks.inventory import stored_queues, with_partitions
+from zkv.core.client.tasks.inventory import stored_queues
 from zkv.core.client.tasks.listing import JobFilter, ListedJob, list_jobs
+from zkv.core.client.tasks.of_tenants.whole_queue import parts_of
 from zkv.core.client.tenants.tenant import KnownTenants
 from zkv.errors import InvalidRequest
 
@@ -44,7 +45,7 @@ class _Selection:
         queues = [TaskRows(app, name, partition) for name in names]
         if partition:
             return queues
-        return [part for parts in (yield from concurrently([*map(with_partitions, queues)])) for part in parts]
+        return [part for parts in (yield from concurrently([*map(parts_of, queues)])) for part in parts]
 
     def _change(self, action: Action, progress: JobProgress | None) -> Steps[int]:
         states_for(action, self._chosen)

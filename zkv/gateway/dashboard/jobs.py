@@ -6,10 +6,13 @@ import msgspec
 
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
+from zkv.core.client.queues.rows import reference_of
 from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.steps import Steps
 from zkv.core.client.tasks import pauses
 from zkv.core.client.tasks.bulk import STATES_OF, Action, change_jobs
 from zkv.core.client.tasks.listing import JobFilter, ListedJob, list_jobs
+from zkv.core.client.tasks.of_tenants.whole_queue import across, locate
 from zkv.core.client.tasks.stored_job import StoredJob
 from zkv.errors import ConditionFailed
 from zkv.gateway.dashboard.sources import Shown
@@ -49,14 +52,17 @@ class Jobs:
 
     async def page(self, cursor: str | None) -> Shown:
         """Return the next jobs, and the states to which each action applies. A page with a cursor can be empty."""
-        page = await run_async(self._ask, list_jobs(self._rows, self._chosen, cursor, _PAGE_JOBS))
+        items, cursor = await run_async(self._ask, across(self._rows, cursor, self._page_of))
         is_paused = await run_async(self._ask, pauses.is_paused(self._rows))
-        items = [self._listed(job) for job in page.jobs]
-        return {"items": items, "cursor": page.cursor, "is_paused": is_paused, "states_of": STATES_OF}
+        return {"items": items, "cursor": cursor, "is_paused": is_paused, "states_of": STATES_OF}
+
+    def _page_of(self, part: TaskRows, cursor: str | None) -> Steps[tuple[list[Shown], str | None]]:
+        page = yield from list_jobs(part, self._chosen, cursor, _PAGE_JOBS)
+        return [_listed(part, job) for job in page.jobs], page.cursor
 
     async def change_one(self, change: JobChange) -> None:
         """Cancel a job or end its delay. Raises ConditionFailed if its state does not allow that."""
-        job = StoredJob(self._rows, _name_in(change.name))
+        job = StoredJob(*await run_async(self._ask, locate(self._rows, _name_in(change.name))))
         steps = job.cancel() if change.action == "cancel" else job.run_now(_wall_ms())
         if not await run_async(self._ask, steps):
             needed = "waiting" if change.action == "cancel" else "delayed"
@@ -64,26 +70,30 @@ class Jobs:
 
     async def change_batch(self, change: BulkChange) -> Shown:
         """Change the next jobs of the filter, and return their `count` and the `cursor` for further ones."""
-        steps = change_jobs(self._rows, change.action, self._chosen, change.cursor, _wall_ms())
-        changed = await run_async(self._ask, steps)
-        return {"count": len(changed.ids), "cursor": changed.cursor}
+
+        def change_in(part: TaskRows, cursor: str | None) -> Steps[tuple[list[str], str | None]]:
+            return change_jobs(part, change.action, self._chosen, cursor, _wall_ms())
+
+        ids, cursor = await run_async(self._ask, across(self._rows, change.cursor, change_in))
+        return {"count": len(ids), "cursor": cursor}
 
     async def change_pause(self, change: PauseChange) -> None:
         """Pause or resume the queue. Raises NotPossible if one of its workers would ignore the pause."""
         await run_async(self._ask, pauses.pause(self._rows) if change.is_paused else pauses.resume(self._rows))
 
-    def _listed(self, job: ListedJob) -> Shown:
-        """An entry has only the beginning of the arguments. The page reads them from the row `body` on demand."""
-        return {
-            "name": line_of(job.id.encode()),
-            "task": line_of(job.task.encode()),
-            "state": job.state,
-            "attempts": job.attempts,
-            "due_at": job.due_at,
-            "error": text_of(job.error.encode()),
-            "preview": None if job.arguments is None else preview_of(msgspec.json.encode(job.arguments)),
-            "body": line_of(self._rows.body_key(job.id)),
-        }
+
+def _listed(rows: TaskRows, job: ListedJob) -> Shown:
+    """An entry has only the beginning of the arguments. The page reads them from the row `body` on demand."""
+    return {
+        "name": line_of(reference_of(job.id, job.tenant).encode()),
+        "task": line_of(job.task.encode()),
+        "state": job.state,
+        "attempts": job.attempts,
+        "due_at": job.due_at,
+        "error": text_of(job.error.encode()),
+        "preview": None if job.arguments is None else preview_of(msgspec.json.encode(job.arguments)),
+        "body": line_of(rows.body_key(job._stored_id)),
+    }
 
 
 def _name_in(text: str) -> str:

@@ -6,14 +6,16 @@ from typing import Final, Literal
 import msgspec
 
 from zkv.client.aio import AsyncClient
-from zkv.client.queues import work_queue
+from zkv.client.queues import wall_ms
 from zkv.client.runners import run_async
 from zkv.core.client.large_values.reads import get_header
-from zkv.core.client.queues.queue import WorkQueue
 from zkv.core.client.queues.rows import QueueRows, name_of
-from zkv.core.client.queues.settings import policy_of
 from zkv.core.client.queues.task_rows import TaskRows, rows_of
 from zkv.core.client.scan import Scan
+from zkv.core.client.steps import Steps
+from zkv.core.client.tasks.bulk import Action, change_letter
+from zkv.core.client.tasks.listing import find_records
+from zkv.core.client.tasks.of_tenants.whole_queue import across, first_cursor, is_in_partitions, locate
 from zkv.core.client.tasks.pauses import is_paused
 from zkv.core.formats import apps
 from zkv.core.shard.large_values.messages import StoredValue
@@ -28,7 +30,6 @@ from zkv.monitoring.queues import count_jobs, cursor_after, find_queues
 from zkv.monitoring.tasks import read_activity
 
 _APP_SOURCE: Final = re.compile(rf"{apps.TABLE}\.({apps.NAME_PATTERN})\.\*")
-_POLICY: Final = policy_of(30, 1, 0)  # only claims use it
 
 
 class LetterChange(msgspec.Struct, forbid_unknown_fields=True):
@@ -80,18 +81,25 @@ class Queues:
         Values can be large, so a letter has only the key of its value, `body`. The page reads that row on demand.
         """
         rows = self._rows(bytes_of(queue))
+        if isinstance(rows, TaskRows) and is_in_partitions(cursor):
+            items, cursor = await run_async(self._client.ask, across(rows, cursor, _letters_of_tenants))
+            return {"items": items, "cursor": cursor}
         page_size = limits.CONSOLE_PAGE_ITEMS + 1
         scan = Scan(self._table, prefix=rows.dead.start, cursor=cursor, page_size=page_size, headers=True)
-        return await scanned_page(self._client, scan, lambda key, value: _letter(rows, key, value), [])
+        page = await scanned_page(self._client, scan, lambda key, value: _letter(rows, key, value), [])
+        if isinstance(rows, TaskRows) and page["cursor"] is None:
+            page["cursor"] = await run_async(self._client.ask, first_cursor(rows))
+        return page
 
     async def change(self, queue: str, change: LetterChange) -> None:
         """Retry or discard a dead letter. Raises ConditionFailed unless it is still the one that the user has seen."""
-        rows, job_id = self._rows(bytes_of(queue)), bytes_of(change.name).decode(errors="replace")
+        reference = bytes_of(change.name).decode(errors="replace")
+        rows, job_id = await run_async(self._client.ask, locate(self._rows(bytes_of(queue)), reference))
         letter = await self._client.ask(get_header(rows.dead_key(job_id), table=self._table))
         if letter is not None and digest_of(first_bytes(letter.value)) == change.seen:
-            jobs: WorkQueue[bytes] = work_queue(rows.name, self._table, "bytes", _POLICY, app=self._app)
-            end = jobs.requeue if change.action == "retry" else jobs.discard
-            if await run_async(self._client.ask, end(job_id, letter.version)):
+            row = rows.dead_key(job_id), letter.version, first_bytes(letter.value)
+            action: Action = "requeue" if change.action == "retry" else "discard"
+            if await run_async(self._client.ask, change_letter(rows, action, row, wall_ms())):
                 return
         raise changed("was retried or discarded")
 
@@ -105,17 +113,19 @@ class Queues:
 
     async def row_of_app(self, name: str) -> Shown | None:
         """Return a row of the app's queues as `Rows.item` does. Of the `body` of a job, it has only the job's value."""
-        key, prefix = bytes_of(name), apps.queues_prefix(self._app)
-        if not key.startswith(prefix):
+        key = bytes_of(name)
+        partition = apps.partition_of(key)
+        prefix = apps.queues_prefix(partition or self._app)
+        if not key.startswith(prefix) or apps.app_of(key) != self._app:
             raise InvalidRequest(f"this is no row of a queue of the app {self._app}")
-        rows = self._rows(name_of(key).removeprefix(prefix))
+        rows = self._rows(name_of(key).removeprefix(prefix), partition)
         item = await Rows(self._client, self._table).item(name, None, "", None)
         if item is not None and key.startswith(rows.body_key("")):
             item["value"] = text_of(rows.data_in(bytes_of(str(item["value"]))))
         return item
 
-    def _rows(self, queue: bytes) -> QueueRows:
-        return rows_of(self._table, queue.decode(errors="replace"), app=self._app)
+    def _rows(self, queue: bytes, partition: str = "") -> QueueRows:
+        return rows_of(self._table, queue.decode(errors="replace"), self._app, partition)
 
     def _task_rows(self, queue: str) -> TaskRows:
         rows = self._rows(bytes_of(queue))
@@ -136,6 +146,11 @@ class Queues:
         return shown
 
 
+def _letters_of_tenants(part: TaskRows, cursor: str | None) -> Steps[tuple[list[Shown], str | None]]:
+    found, cursor = yield from find_records(part, None, ["dead"], cursor, limits.CONSOLE_PAGE_ITEMS)
+    return [_letter(part, one.row[0], one.row[2]) for one in found], cursor
+
+
 def _letter(rows: QueueRows, key: bytes, value: StoredValue) -> Shown:
     """Return a dead letter's entry in a list. Its `name` is the job's id, and `body` the key of its value.
 
@@ -147,7 +162,7 @@ def _letter(rows: QueueRows, key: bytes, value: StoredValue) -> Shown:
     except CodecError:
         return {"name": job_id, "attempts": None, "error": "This row is no record of a job.", "body": line_of(key)}
     return {
-        "name": job_id,
+        "name": record.reference if rows.partition else job_id,
         "attempts": record.attempts,
         "error": text_of(record.note.encode()),
         "body": line_of(rows.body_key(record.id)),

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
+from urllib.parse import quote
 
 import msgspec
 from msgspec.structs import replace
@@ -77,9 +78,9 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
         return int(self.note) if self.note.isdecimal() and len(self.note) <= _TIME_DIGITS_MAX else None
 
     @property
-    def shown_id(self) -> str:
-        """The job as a log names it: by the id that users know, and by its tenant."""
-        return f"{without_tenant(self.id)} in tenant {self.tenant!r}" if self.tenant else self.id
+    def reference(self) -> str:
+        """The job as logs and operators name it."""
+        return reference_of(without_tenant(self.id), self.tenant) if self.tenant else self.id
 
     def ready_from(self, wall_ms: int) -> "Record":
         """Return the record of this job for a wait that begins at this time of day."""
@@ -291,6 +292,11 @@ class QueueRows:
 
     def _span(self, kind: bytes) -> Span:
         return Span(self._prefix + kind, after_prefix(self._prefix + kind))
+
+
+def reference_of(job_id: str, tenant: str | None) -> str:
+    """The id that users know, and for a job of a tenant "@" and its name as in a URL."""
+    return f"{job_id}@{quote(tenant, safe='@')}" if tenant else job_id
 
 
 def unchanged(span: Span, rows: Sequence[ScanRow]) -> CheckRange:

@@ -10,6 +10,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.queues.rows import QueueRows
 from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps
 from zkv.core.client.tasks.listing import Found, JobFilter, ListedState, find_records
 from zkv.core.client.tasks.stored_job import cancellation, early_start
@@ -28,7 +29,7 @@ _BATCH_JOBS: Final = 100  # a job needs up to 9 operations
 
 
 class Changed(NamedTuple):
-    """The `ids` of the jobs that one step has changed. The next step needs the `cursor`, which is None at the end."""
+    """`ids` has the references of the jobs that one step has changed. The `cursor` is None at the end."""
 
     ids: list[str]
     cursor: str | None
@@ -82,6 +83,11 @@ def change_all(
     return count
 
 
+def change_letter(rows: QueueRows, action: Action, row: ScanRow, wall_ms: int) -> Steps[bool]:
+    """Requeue or discard the dead letter that was read as this row. Return False if it has changed since."""
+    return bool((yield from _commit(rows, action, [Found(row, rows.record(row), "dead")], wall_ms)))
+
+
 def _commit(rows: QueueRows, action: Action, found: Sequence[Found], wall_ms: int) -> Steps[dict[str, int]]:
     """Change the jobs together, or else each alone. Returns a version of its commit for each changed id."""
     if not found:
@@ -98,7 +104,7 @@ def _commit(rows: QueueRows, action: Action, found: Sequence[Found], wall_ms: in
             raise refusal
     if results is not None:
         puts = [place for place, one in enumerate(operations) if isinstance(one, Put | PutWithTtl | Append)]
-        return dict.fromkeys([one.record.id for one in found], results[puts[0]] if puts else 0)
+        return dict.fromkeys([one.record.reference for one in found], results[puts[0]] if puts else 0)
     if len(found) == 1:
         return {}
     try:

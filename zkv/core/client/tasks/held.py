@@ -46,7 +46,7 @@ class TaskJob(msgspec.Struct, frozen=True, array_like=True):
     def lost(self) -> LeaseLost:
         """The error of an ending that comes too late."""
         cause = "it expired, or the job was finished"
-        return LeaseLost(f"the lease of job {self.record.shown_id} of task {self.record.task} has ended: {cause}")
+        return LeaseLost(f"the lease of job {self.record.reference} of task {self.record.task} has ended: {cause}")
 
 
 def end_of_hold(rows: TaskRows, job: TaskJob) -> Delete:

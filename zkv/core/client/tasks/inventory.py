@@ -4,7 +4,6 @@ from collections.abc import Callable
 from typing import Final
 
 from zkv.core.client import operations as ops
-from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.queues.rows import name_of
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import Scan
@@ -30,20 +29,6 @@ def stored_queues(app: str) -> Steps[list[str]]:
         start = after_prefix(names[0] + DELIMITER)
 
 
-def with_partitions(rows: TaskRows) -> Steps[list[TaskRows]]:
-    """Return a queue of an app, followed by those of its partitions that have the same name and any row."""
-    if (yield ops.get(rows.tenants_key, table=rows.table)) is None:
-        return [rows]
-    parts = [TaskRows(rows.app, rows.queue, partition) for partition in apps.partitions(rows.app)]
-    used = yield from concurrently([_has_rows(part) for part in parts])
-    return [rows, *[part for part, is_used in zip(parts, used, strict=True) if is_used]]
-
-
-def _has_rows(rows: TaskRows) -> Steps[bool]:
-    pages = yield from Scan(rows.table, start=rows.whole.start, end=rows.whole.end, limit=1, headers=True).pages()
-    return any(page.rows for page in pages)
-
-
 def visit_jobs(rows: TaskRows, visit: Callable[[str, bytes], None]) -> Steps[None]:
     """Call `visit(id, data)` for each unfinished job that is no dead letter.
 
@@ -62,14 +47,14 @@ def visit_jobs(rows: TaskRows, visit: Callable[[str, bytes], None]) -> Steps[Non
 
 
 def task_names(rows: TaskRows) -> Steps[dict[str, str]]:
-    """Return the names of the tasks of unfinished jobs, by their tags. That of a moving record can be missing."""
+    """Return the labels of the tasks of unfinished jobs, by their tags. That of a moving record can be missing."""
     names, cursor = {}, None
     while True:
         found, cursor = yield from find_records(
             rows, None, [one for one in STATES if one != "dead"], cursor, _PAGE_ROWS
         )
         for one in found:
-            names[one.record.id[-tasks.TAG_DIGITS :]] = one.record.task
+            names[one.record.id[-tasks.TAG_DIGITS :]] = rows.label_of(one.record.task)
         if cursor is None:
             return names
 

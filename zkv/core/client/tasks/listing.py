@@ -68,15 +68,23 @@ class ListedJob(NamedTuple):
         """The name of the job's tenant, or None for the job of a shared task."""
         return None
 
+    @property
+    def _stored_id(self) -> str:
+        return self.id
+
 
 class _ListedJobOfTenant(ListedJob):
     """The name is no further field, because programs unpack the tuple."""
 
-    _tenant: str
+    _record: Record
 
     @property
     def tenant(self) -> str:
-        return self._tenant
+        return self._record.tenant
+
+    @property
+    def _stored_id(self) -> str:
+        return self._record.id
 
 
 class JobPage(NamedTuple):
@@ -227,7 +235,7 @@ def _listed(rows: TaskRows, found: Found) -> Steps[ListedJob | None]:
     if not record.tenant:
         return job
     of_tenant = _ListedJobOfTenant(*job._replace(id=tasks.without_tenant(record.id)))
-    of_tenant._tenant = record.tenant
+    of_tenant._record = record
     return of_tenant
 
 

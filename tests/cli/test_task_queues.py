@@ -92,3 +92,38 @@ def test_jobs_are_managed_without_their_code(zkv_client: zkv.Client, capsys: pyt
     assert queues(f"cancel tasks:default {ids[2]}") == f"cancelled {ids[2]}\n"
     assert queues("cancel tasks:default --all --yes") == f"cancelled {ids[1]}\n"
     assert queues("jobs") == "no jobs\n"
+
+
+def test_jobs_of_tenants_are_listed_and_changed(zkv_client: zkv.Client, capsys: pytest.CaptureFixture[str]) -> None:
+    def queues(words: str, code: int = 0) -> str:
+        capsys.readouterr()
+        assert run(["queues", *words.split(), "--app", "shop"]) == code
+        return "".join(capsys.readouterr())
+
+    def ids_of(words: str) -> list[str]:
+        return [job["id"] for job in json.JSONDecoder().raw_decode(queues(f"{words} --json"))[0]]
+
+    app, dead, delayed = zkv_client.app("shop"), [], []
+    mail = app.task(name="mail", per_tenant=True, max_attempts=1)(lambda: 1 / 0)
+    for name, shown in ("a", "a"), ("b c", "b%20c"), ("gone", "gone"):
+        app.tenants.create(name)
+        with app.tenant(name):
+            dead.append(f"{mail.enqueue().id}@{shown}")
+            delayed.append(f"{mail.using(id='x', delay_s=600).enqueue().id}@{shown}")
+    run_jobs(app, raises=False)
+    app.tenants.drop("gone")
+    assert sorted(ids_of("jobs")) == sorted(dead[:2] + delayed[:2])
+    assert [job["tenant"] for job in json.loads(queues("jobs --tenant a --json"))] == ["a", "a"]
+    assert delayed[1] in queues("jobs")
+    first, second = ids_of("show tasks:default")
+    assert ({first, second}, ids_of(f"show tasks:default --after {first}")) == (set(dead[:2]), [second])
+    assert (ids_of("show tasks:default --tenant a"), ids_of(f"show tasks:default {dead[1]}")) == (dead[:1], dead[1:2])
+    queues(f"cancel tasks:default {delayed[0].partition('@')[0]}", 3)
+    queues(f"cancel tasks:default {delayed[0]} --tenant a", 2)
+    assert queues(f"cancel tasks:default {delayed[0]}") == f"cancelled {delayed[0]}\n"
+    assert queues(f"requeue tasks:default {dead[1]}") == f"requeued {dead[1]}\n"
+    assert "no delayed jobs of tenant 'a'" in queues("run-now tasks:default --all --yes --tenant a")
+    assert f"discarded {dead[0]}\n" in queues("discard tasks:default --all --yes")
+    assert sorted((job.tenant, job.state) for job in app.jobs()) == [("b c", "delayed"), ("b c", "queued")]
+    assert run(["queues", "--app", "shop", "--json"]) == 0
+    assert [(one["queue"], one["length"]) for one in json.loads(capsys.readouterr().out)] == [("tasks:default", 2)]

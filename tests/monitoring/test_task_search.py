@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.core.client.tasks import tenant_site
 from tests.core.client.tasks.conftest import shared_site, site
 from tests.core.client.tasks.task_site import TaskSite
 from zkv.core.client.queues.endings import Ending, Way
@@ -114,3 +115,19 @@ def test_cancelled_jobs_hide_no_others(site: TaskSite, monkeypatch: pytest.Monke
     assert named(site) == []
     site.enqueue(task)
     assert named(site) == [f"jobs_unserved {task.name}"]
+
+
+def test_jobs_of_tenants_count_unless_they_are_held_or_dropped(site: TaskSite) -> None:
+    mail, export = task_options("mail", per_tenant=True), task_options("export", per_tenant=True, concurrency=1)
+    for name, task in ("held", task_options("other", per_tenant=True)), ("a", mail), ("b", export):
+        tenant_site.create(site, name, holds_jobs=name == "held")
+        tenant_site.enqueue(site, name, task, 2)
+    site.enqueue(EXPORT)
+    site.work(site.dispatcher(MAIL))  # a task of the same name in the other mode
+    site.pass_ms(100)
+    assert named(site) == ["jobs_unserved export", *[f"jobs_unserved {one} (per tenant)" for one in ("export", "mail")]]
+    site.work(site.dispatcher(mail, export), end=lambda job: Ending(Way.DEAD if job.record.tenant == "a" else Way.DONE))
+    site.pass_ms(500)
+    assert named(site) == ["jobs_unserved export", "dead_letters mail (per tenant)"]
+    tenant_site.drop(site, "a")
+    assert named(site) == ["jobs_unserved export"]

@@ -6,11 +6,12 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 import zkv
-from tests.worker import shop
+from tests.worker import billing, shop
 from tests.worker.processes import WITHIN_S, Worker, ended, logged, start_worker
 from zkv.worker.app_program import AppProgram
 from zkv.worker.settings import Settings
@@ -123,3 +124,20 @@ def test_warning_about_an_unused_queue_names_the_used_ones(caplog: pytest.LogCap
 
     AppProgram(app._tasks, Settings(target="lab", queues=("tasks:devices",))).sources()
     assert "the tasks need --queue devices" in caplog.text
+
+
+def test_jobs_run_in_their_tenants(zkv_client: zkv.Client) -> None:
+    def enqueue(name: str) -> list[zkv.JobHandle[Any]]:
+        billing.app.tenants.create(name)
+        with billing.app.tenant(name):
+            return [billing.note.enqueue(name), billing.whose.enqueue()]
+
+    with ExitStack() as stack:
+        early = enqueue("a") + enqueue("b")
+        ended(start_worker(stack, "billing", "--burst"))
+        assert [job.result(timeout_s=0) for job in early] == [1, "a", 1, "b"]
+        worker = start_worker(stack, "billing")
+        for name, count in ("a", 2), ("c", 1):
+            assert [job.result(timeout_s=WITHIN_S) for job in enqueue(name)] == [count, name]
+        worker.terminate()
+        assert "WARNING" not in ended(worker)

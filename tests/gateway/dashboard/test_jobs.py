@@ -24,7 +24,8 @@ from zkv.testing import Cluster, run_jobs
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
-GRANTS = {"reader": (Right.READ, "*"), **{app: (Right.WRITE, f"documents.{app}.*") for app in ("shop", "blog", "mail")}}
+APPS = "shop", "blog", "mail", "billing"
+GRANTS = {"reader": (Right.READ, "*"), **{app: (Right.WRITE, f"documents.{app}.*") for app in APPS}}
 # The page gets the answer to each change only when the test calls `release()`.
 HOLD_ANSWERS = """
 window.realFetch = fetch;
@@ -107,6 +108,34 @@ def test_readers_list_jobs_and_only_writers_change_them(cluster: Cluster, client
     assert send("jobs", {"action": "requeue"})["count"] == 1
     assert send("jobs", cancel, task="remind")["count"] == 3
     assert {job["task"]: job["state"] for job in send("jobs")["items"]} == {"purge": "running", "publish": "queued"}
+
+
+def test_the_jobs_of_tenants_are_listed_and_changed(cluster: Cluster, client: zkv.Client) -> None:
+    def items(route: str) -> list[Any]:
+        found = (page := send(route))["items"]
+        while page["cursor"]:
+            found += (page := send(route, cursor=page["cursor"]))["items"]
+        return sorted(found, key=lambda item: item["name"].partition("@")[2])
+
+    send, app = sender(cluster, "billing"), client.app("billing")
+    task = app.task(per_tenant=True, max_attempts=1)(remind)
+    for name in "ab":
+        app.tenants.create(name)
+        with app.tenant(name):
+            task.enqueue("nobody"), task.using(delay_s=3_600).enqueue(name)
+    run_jobs(app, raises=False)
+    assert [(one["delayed"], one["dead"]) for one in send("queues")["items"]] == [(2, 2)]
+    delayed = [job for job in items("jobs") if job["state"] == "delayed"]
+    assert [(job["name"][32:], job["preview"]) for job in delayed] == [("@a", '{"to":"a"}'), ("@b", '{"to":"b"}')]
+    assert send("job", {"action": "cancel", "name": delayed[0]["name"]})["status"] == 200
+    letter, _ = items("dead-letters")
+    assert "nobody" in send("item", name=letter["body"])["item"]["value"]
+    assert send("dead-letters", {"action": "retry", "name": letter["name"], "seen": letter["seen"]})["status"] == 200
+    assert sorted((job.tenant, job.state) for job in app.jobs()) == [("a", "queued"), ("b", "dead"), ("b", "delayed")]
+    changed = {"cursor": None}
+    while (changed := send("jobs", {"action": "cancel", "cursor": changed["cursor"]}))["cursor"]:
+        assert changed["status"] == 200
+    assert [job.state for job in app.jobs()] == ["dead"]
 
 
 def test_a_job_with_a_large_argument_is_listed_and_changed(cluster: Cluster, client: zkv.Client) -> None:

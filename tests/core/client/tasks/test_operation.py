@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.core.client.tasks import tenant_site
 from tests.core.client.tasks.task_site import TaskSite
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
@@ -92,3 +93,16 @@ def test_new_worker_drains_a_queue_that_is_full(full: str, monkeypatch: pytest.M
         site.pass_ms(1_000)
         site.do(burst.tick())
     assert site.do(site.as_queue().counts()) == (1, 0, 0, 0)  # the job of the schedule
+
+
+def test_status_of_a_queue_includes_its_tenants(site: TaskSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    mail = task_options("mail", per_tenant=True)
+    site.enqueue(task_options("shared"))
+    for name, count in zip([*tenant_site.neighbours(site, 2), "other"], [600, 3, 2], strict=True):
+        tenant_site.create(site, name)
+        tenant_site.enqueue(site, name, mail, count)
+    status = site.do(read_status(apps.TABLE, "tasks:default", site.wall_ms(), site.name))
+    assert (status.length, status.is_estimated, status.counts.ready, status.oldest_s > 0) == (606, False, 606, True)
+    monkeypatch.setattr("zkv.monitoring.queues._COUNTED_MAX", 100)
+    status = site.do(read_status(apps.TABLE, "tasks:default", site.wall_ms(), site.name))
+    assert (status.length, status.at_least) == (pytest.approx(606, rel=0.3), ["ready"])

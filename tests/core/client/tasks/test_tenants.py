@@ -246,3 +246,18 @@ def test_a_task_that_changes_its_mode_leaves_its_earlier_jobs_waiting(site: Task
     enqueue(site, "acme", MAIL)
     assert [job.record.tenant for job in site.claim(site.dispatcher(shared, other))] == [""]
     assert [job.record.tenant for job in site.claim(site.dispatcher(MAIL))] == ["acme"]
+
+
+@pytest.mark.slow
+def test_claims_share_batches_across_tenants_and_rest_costs_only_waits(site: TaskSite) -> None:
+    for name in neighbours(site, 50):
+        enqueue(site, name, MAIL, 4)
+    site.work(site.dispatcher(MAIL), slots=20)
+    site.await_runs(200)
+    site.pass_ms(1_000)
+    exchanges = [one for one in site.workers[0].operations if not one.is_running]
+    assert sum(one.round_trips for one in exchanges) < 50
+    site.pass_ms(35_000)  # the lease in the partition expires
+    ended = sum(not one.is_running for one in site.workers[0].operations)
+    site.pass_ms(65_000)
+    assert sum(not one.is_running for one in site.workers[0].operations) - ended <= 4  # those of the shared queue

@@ -84,6 +84,11 @@ class TaskSource(Source[TaskJob]):
         """Whether `look_ahead` must precede the next claim."""
         return self._ahead.is_stale or not self.offered
 
+    def drop_rest(self, slots: int) -> None:
+        """Forget the rest of a block that cannot fill these slots, if the next block can."""
+        if self._has_more and len(self._ahead.rows) < slots:
+            self._ahead.rows.clear()
+
     def look_ahead(self, out: Exchanged[TaskJob]) -> Steps[None]:
         """Read the next block."""
         if any(one.job.record.is_counted for one in self.ended):

@@ -52,7 +52,8 @@ class PartitionLease(WorkerLease):
 class TenantClaims(HeldTasks):
     """`barred` has the names of the tenants whose jobs may not start, by their IDs.
 
-    `give_back` gets each job that was claimed, and may not start.
+    `give_back` gets each job that was claimed, and may not start. Such a job loses its place, so the row of a tenant
+    that is not known as open is read before the claim.
     """
 
     _lease: PartitionLease
@@ -76,10 +77,9 @@ class TenantClaims(HeldTasks):
         if not waiting:
             return (yield from super().claim(waiting, further))
         names = tenants_of([self._rows.record(row) for row in waiting])
-        if not self._open.issuperset(names):  # a job that is given back loses its place, so read first
-            if (yield from self._read(names)) != names.keys():
-                return None
-            return (yield from self._claim(waiting, further))
+        if not self._open.issuperset(names):
+            is_open = (yield from self._read(names)) == names.keys()
+            return (yield from self._claim(waiting, further)) if is_open else None
         calls: list[Steps[Any]] = [self._claim(waiting, further), self._read_or_none(names)]
         jobs, allowed = yield from concurrently(calls)
         if jobs is None:
@@ -95,6 +95,12 @@ class TenantClaims(HeldTasks):
         if jobs is not None and writes_lease:
             self._lease.written_at(sent_ms)
         return jobs
+
+    def without_barred(self, waiting: Sequence[ScanRow]) -> Steps[list[ScanRow]]:
+        """Read the rows of the unknown tenants of a whole block, so that its claims need not read first."""
+        records = [self._rows.record(row) for row in waiting]
+        yield from self._read(tenants_of([record for record in records if _id_of(record) not in self._open]))
+        return [row for row, record in zip(waiting, records, strict=True) if _id_of(record) not in self.barred]
 
     def recover(self, workers: set[bytes]) -> Steps[bool]:
         """A lease can begin and end between two looks. So without any, the held records are always read."""
@@ -117,7 +123,7 @@ class TenantClaims(HeldTasks):
         """Return the IDs among these whose jobs may start."""
         present = yield from present_tenants(self._rows, names)
         allowed = {tenant_id for tenant_id, record in present.items() if not record.holds_jobs}
-        if len(self._open) > _OPEN_MAX:
+        if len(self._open) > _OPEN_MAX and not self._open.issuperset(allowed):
             self._open.clear()
         if not self.barred:
             self._barred_until_ms = self._around.now_ms() + _BARRED_MS

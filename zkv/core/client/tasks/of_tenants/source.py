@@ -27,6 +27,7 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange
 from zkv.core.shard.waiting.messages import CONDITIONS_MAX
 from zkv.errors import Timeout, Unavailable
 
+_RARER: Final = 5  # surveys of a busy queue are this much rarer while it has neither delayed jobs nor limits
 _REST_MS: Final = 600_000  # while the conditions of a wait show each new job, the queue is read only this often
 
 
@@ -86,7 +87,8 @@ class PartitionSource(TaskSource):
             if ready.rows or not was_woken:
                 yield from self._keep(ready, has_moved=False)
                 return
-        self._survey_ms = self._around.now_ms() + self._around.survey_ms
+        has_only_ready = self._due_ms == inf and not any(options.has_limits for options in self._known.values())
+        self._survey_ms = self._around.now_ms() + self._around.survey_ms * (_RARER if has_only_ready else 1)
         released = yield from self._held.reconsider()
         yield from super()._look(wanted)
         self._further += released
@@ -111,6 +113,9 @@ class PartitionSource(TaskSource):
         if ready.rows:  # also if none is claimed, as when all belong in subqueues
             self._cycle.move_on(ready.rows[0][0])
         yield from super()._keep(ready, has_moved=has_moved)
+        barred, self._ahead.rows = len(self._held.barred), (yield from self._held.without_barred(self._ahead.rows))
+        if len(self._held.barred) > barred:
+            self._survey_ms = -inf  # only a survey gives the conditions that show their release
 
     def _claim(self, ready: list[ScanRow], further: list[AtomicOperation]) -> Steps[list[TaskJob] | None]:
         if ready:

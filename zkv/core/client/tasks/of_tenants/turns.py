@@ -54,6 +54,7 @@ class PartitionTurns:
             plan = plan or Plan([source.commit([], parts[source])], 0)
             commits += [_guarded(source, commit, parts) for commit in plan.commits]
             used += plan.slots
+            source.drop_rest(share)
             self._note_turn(source, share)
         has_more = any(not source.is_drained and (source.has_more or source not in shares) for source in awake)
         return Plan(commits, slots if has_more else used)

@@ -111,6 +111,9 @@ def test_jobs_of_tenants_are_listed_and_changed(zkv_client: zkv.Client, capsys: 
             dead.append(f"{mail.enqueue().id}@{shown}")
             delayed.append(f"{mail.using(id='x', delay_s=600).enqueue().id}@{shown}")
     run_jobs(app, raises=False)
+    assert [(one["queue"], one["length"], one["dead"]) for one in json.loads(queues("--json"))] == [
+        ("tasks:default", 3, 3)
+    ]
     app.tenants.drop("gone")
     assert sorted(ids_of("jobs")) == sorted(dead[:2] + delayed[:2])
     assert [job["tenant"] for job in json.loads(queues("jobs --tenant a --json"))] == ["a", "a"]
@@ -125,5 +128,3 @@ def test_jobs_of_tenants_are_listed_and_changed(zkv_client: zkv.Client, capsys: 
     assert "no delayed jobs of tenant 'a'" in queues("run-now tasks:default --all --yes --tenant a")
     assert f"discarded {dead[0]}\n" in queues("discard tasks:default --all --yes")
     assert sorted((job.tenant, job.state) for job in app.jobs()) == [("b c", "delayed"), ("b c", "queued")]
-    assert run(["queues", "--app", "shop", "--json"]) == 0
-    assert [(one["queue"], one["length"]) for one in json.loads(capsys.readouterr().out)] == [("tasks:default", 2)]

@@ -91,7 +91,7 @@ def _labels(rows: TaskRows, records: list[Record], *, also_held: bool) -> Steps[
     """The tasks of these jobs. Those of dropped tenants do not count, nor unless `also_held` those that are held."""
     if rows.partition:
         present = yield from present_tenants(rows, tenants_of(records))
-        counted = {tenant_id for tenant_id, tenant in present.items() if also_held or not tenant.holds_jobs}
+        counted = {tenant_id for tenant_id, tenant in present.items() if also_held or not tenant.record.holds_jobs}
         records = [one for one in records if tasks.tenant_in(one.id) in counted]
     return {rows.label_of(one.task) for one in records}
 

@@ -57,8 +57,9 @@ def client(cluster: Cluster) -> Iterator[zkv.Client]:
 
 
 def sender(cluster: Cluster, app: str) -> Any:
-    def send(route: str, body: object = None, user: str = app, **query: str) -> Any:
-        path = f"/v1/console/{route}?{urlencode({'source': f'documents.{app}.*', 'queue': 'tasks:default'} | query)}"
+    def send(route: str, body: object = None, user: str = app, **query: str | None) -> Any:
+        fields = {"source": f"documents.{app}.*", "queue": "tasks:default"} | query
+        path = f"/v1/console/{route}?{urlencode({name: one for name, one in fields.items() if one is not None})}"
         with closing(HTTPConnection("127.0.0.1", cluster.gateway().http_port, timeout=60)) as connection:
             method, data = ("POST", json.dumps(body)) if body else ("GET", None)
             connection.request(method, path, data, {"Authorization": basic(user)})
@@ -124,12 +125,12 @@ def test_the_jobs_of_tenants_are_listed_and_changed(cluster: Cluster, client: zk
         with app.tenant(name):
             task.enqueue("nobody"), task.using(delay_s=3_600).enqueue(name)
     run_jobs(app, raises=False)
-    assert [(one["delayed"], one["dead"]) for one in send("queues")["items"]] == [(2, 2)]
+    assert [(one["delayed"], one["dead"]) for one in send("queues", queue=None)["items"]] == [(2, 2)]
     delayed = [job for job in items("jobs") if job["state"] == "delayed"]
     assert [(job["name"][32:], job["preview"]) for job in delayed] == [("@a", '{"to":"a"}'), ("@b", '{"to":"b"}')]
     assert send("job", {"action": "cancel", "name": delayed[0]["name"]})["status"] == 200
     letter, _ = items("dead-letters")
-    assert "nobody" in send("item", name=letter["body"])["item"]["value"]
+    assert "nobody" in send("item", name=letter["body"], queue=None)["item"]["value"]
     assert send("dead-letters", {"action": "retry", "name": letter["name"], "seen": letter["seen"]})["status"] == 200
     assert sorted((job.tenant, job.state) for job in app.jobs()) == [("a", "queued"), ("b", "dead"), ("b", "delayed")]
     changed = {"cursor": None}

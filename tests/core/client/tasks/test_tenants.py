@@ -7,13 +7,15 @@ import pytest
 
 from tests.core.client.tasks.task_site import DONE, TaskSite
 from tests.core.client.tasks.tenant_site import create, drop, enqueue, jobs_of, neighbours, queue_rows, ran
+from zkv.core.client import admin
 from zkv.core.client.queues.endings import Ending, Way
 from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.steps import result_of
 from zkv.core.client.tasks import pauses, tenant_jobs
 from zkv.core.client.tasks.listing import JobFilter, list_jobs
 from zkv.core.client.tasks.options import TaskOptions, task_options
 from zkv.core.client.tenants.tenant import KnownTenants, Tenant
-from zkv.core.formats import tasks, tenants
+from zkv.core.formats import apps, tasks, tenants
 from zkv.errors import LeaseLost, NoSuchTenant
 
 MAIL = task_options("mail", per_tenant=True)
@@ -261,3 +263,19 @@ def test_claims_share_batches_across_tenants_and_rest_costs_only_waits(site: Tas
     ended = sum(not one.is_running for one in site.workers[0].operations)
     site.pass_ms(65_000)
     assert sum(not one.is_running for one in site.workers[0].operations) - ended <= 4  # those of the shared queue
+
+
+def test_a_split_can_separate_the_queue_from_the_tenant_rows(site: TaskSite) -> None:
+    gone, stays = neighbours(site, 2)
+    border = apps.queues_prefix(tenants.partition_of(site.name, gone)) + b"a/"
+    site.do(result_of(admin.split_table(apps.TABLE, border)))
+    site.pass_ms(2_000)
+    assert border in [shard.start for shard in site.do(result_of(admin.shard_map())).shards]
+    ids, dispatcher = enqueue(site, stays, MAIL, 2) + enqueue(site, stays, SERIAL, 2), site.dispatcher(MAIL, SERIAL)
+    enqueue(site, gone, MAIL, 3)
+    site.claim(dispatcher, 1)
+    drop(site, gone)
+    worker = site.work(site.dispatcher(MAIL, SERIAL), end=lambda _: Ending(Way.DONE, result=b"1"))
+    site.pass_ms(1_000)
+    assert (set(ran(site)), worker.errors, worker.lost) == ({stays}, [], [])
+    assert site.do(jobs_of(site, stays, MAIL).status(ids[1])).state == "done"

@@ -13,7 +13,7 @@ from zkv import limits
 from zkv.core.client import operations as ops
 from zkv.core.client.app_start import require_app_name
 from zkv.core.client.large_values.reads import get_header
-from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, ReplyInfo
+from zkv.core.client.request import WRITE, AtomicRequest, KeyRequest, ReplyInfo, Request
 from zkv.core.client.scan import Scan, ScanPage, ScanRow, start_at
 from zkv.core.client.steps import Steps, Together, result_of
 from zkv.core.client.transactions.size_limit import operation_bytes
@@ -261,7 +261,7 @@ class QueueRows:
         self, operations: Sequence[AtomicOperation], job_ids: Sequence[str]
     ) -> Steps[tuple[Sequence[object] | None, dict[str, bytes | None]]]:
         """Send a batch that claims jobs, and read the bodies of these jobs in the same round trip."""
-        batch, keys = self.batch(*operations), [self.body_key(job_id) for job_id in job_ids]
+        batch, keys = self._claim_request(operations), [self.body_key(job_id) for job_id in job_ids]
         if not keys:
             return (yield batch), {}
         results, *bodies = yield Together([batch, *[ops.get(key, table=self.table) for key in keys]])
@@ -271,6 +271,9 @@ class QueueRows:
             if isinstance(error, ZkvError):
                 raise _perhaps_claimed(error, is_claimed=error is not results)
         return results, dict(zip(job_ids, bodies, strict=True))
+
+    def _claim_request(self, operations: Sequence[AtomicOperation]) -> Request[Sequence[object] | None]:
+        return self.batch(*operations)
 
     def batch(self, *operations: AtomicOperation) -> AtomicRequest[Sequence[object] | None]:
         """The request for an atomic batch. Its result is that of each operation, or None if a condition fails."""

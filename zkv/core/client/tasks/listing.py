@@ -21,6 +21,7 @@ from zkv.core.client.scan import ScanRow, ScanWindow, page_request
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.reads import read_rows
 from zkv.core.formats import tasks, tenants
+from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import InvalidRequest
 
@@ -102,6 +103,13 @@ class Found(NamedTuple):
     state: ListedState
 
 
+class TenantRow(NamedTuple):
+    """The `record` of a tenant, and the `check` that holds until that changes."""
+
+    record: tenants.Record
+    check: CheckVersion
+
+
 class _Call(msgspec.Struct):
     args: dict[str, Any] = {}
 
@@ -159,12 +167,13 @@ def tenants_of(records: Iterable[Record]) -> dict[str, str]:
     return {tasks.tenant_in(record.id): record.tenant for record in records}
 
 
-def present_tenants(rows: QueueRows, names: Mapping[str, str]) -> Steps[dict[str, tenants.Record]]:
+def present_tenants(rows: QueueRows, names: Mapping[str, str]) -> Steps[dict[str, TenantRow]]:
     """Read the rows of some tenants of a partition, and return those that still have the given IDs."""
-    prefix = tenants.rows_prefix(rows.partition)
-    found = yield from read_rows(rows.table, [prefix + name.encode() for name in names.values()])
-    records = [tenants.decode_record(row.value) for row in found if row.value is not None]
-    return {record.id: record for record in records if record.id in names}
+    keys, present = [tenants.rows_prefix(rows.partition) + name.encode() for name in names.values()], {}
+    for key, (value, version) in zip(keys, (yield from read_rows(rows.table, keys)), strict=True):
+        if value is not None and (record := tenants.decode_record(value)).id in names:
+            present[record.id] = TenantRow(record, CheckVersion(key, version))
+    return present
 
 
 def _tag_of(rows: QueueRows, task: str | None) -> str:

@@ -35,6 +35,7 @@ class TaskSource(Source[TaskJob]):
     ) -> None:
         self._known = {options.name: options for options in known if options.per_tenant == bool(rows.partition)}
         super().__init__(rows, around, rows.waiters + tasks.digest_of(repr(sorted(self._known))).encode())
+        self.has_wasted = False  # records that were read ahead have become stale, or another worker has taken them
         self._rows = rows
         self._lease = lease
         self._held = HeldTasks(rows, self._known, around, lease)
@@ -93,6 +94,7 @@ class TaskSource(Source[TaskJob]):
         """Read the next block."""
         if any(one.job.record.is_counted for one in self.ended):
             yield from self._lower_counts(out)
+        self.has_wasted |= bool(self._ahead.rows)
         yield from self._look(self._ahead.block_rows_max)
 
     def on_failure(self) -> None:
@@ -177,6 +179,7 @@ class TaskSource(Source[TaskJob]):
             unclaimed = ready + self._ahead.take(len(self._ahead.rows))
             if not (yield from self._held.drop_cancelled(unclaimed)):
                 self._ahead.lose()
+                self.has_wasted = True
         return jobs
 
     def _end(self, job: TaskJob, ending: Ending) -> Steps[None]:

@@ -10,7 +10,7 @@ from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.tasks.changed_limits import limits_digest
 from zkv.core.client.tasks.cluster_time import ClusterTime
 from zkv.core.client.tasks.held import WorkerLease
-from zkv.core.client.tasks.of_tenants.claims import PartitionLease
+from zkv.core.client.tasks.of_tenants.claims import ClaimingRows, PartitionLease
 from zkv.core.client.tasks.of_tenants.source import PartitionSource
 from zkv.core.client.tasks.of_tenants.turns import PartitionTurns
 from zkv.core.client.tasks.options import LEASE_S, TaskOptions
@@ -60,7 +60,7 @@ def task_sources(
         if of_tenants:
             worker = replace(worker, schedules=[], tags=None, limits=limits_digest(of_tenants))
             for partition in apps.partitions(app):
-                part = TaskRows(app, queue, partition)
+                part = ClaimingRows(app, queue, partition)
                 lease = PartitionLease(part, around, name, worker, ttl_ms)
                 of_queue.append(PartitionSource(part, of_tenants, around, lease, time))
             PartitionTurns(rows, of_queue, around)

@@ -1,28 +1,28 @@
-"""A worker starts a job only while the row of its tenant has the job's ID, and does not hold jobs (rule 103).
+"""A claim requires that the row of the job's tenant has the job's ID, and does not hold jobs (rule 103).
 
-A split can separate that row from the queue, so the worker reads it beside each claim. That is enough, because a
-dropped ID never returns, and an ID holds jobs only until its first release. The worker never deletes a job for a
-missing row: a restore writes the jobs first.
+A worker passes over the jobs of any other ID, and never deletes them, because a restore writes the jobs first.
 """
 
 from collections.abc import Callable, Mapping, Sequence
 from math import inf
-from typing import Any, Final
+from typing import Final
 
-from zkv.core.client.concurrent_steps import concurrently
-from zkv.core.client.queues.rows import Record, Span
+from zkv.core.client.queues.rows import Span
 from zkv.core.client.queues.settings import Surroundings
 from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.request import CommitRequest, Request
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps
 from zkv.core.client.tasks.held import HeldTasks, TaskJob, WorkerLease
 from zkv.core.client.tasks.listing import present_tenants, tenants_of
 from zkv.core.client.tasks.options import TaskOptions
+from zkv.core.client.transactions.reads import read_rows
 from zkv.core.formats import tasks
-from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange
-from zkv.errors import ZkvError
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion, PutWithTtl
+from zkv.core.shard.commands import Put
+from zkv.errors import Timeout, ZkvError
 
-_OPEN_MAX: Final = 1_000  # IDs for each partition
+_CHECKS_MAX: Final = 1_000  # for each partition
 _BARRED_MS: Final = 600_000  # then the worker forgets the IDs whose jobs may be gone
 
 
@@ -32,7 +32,7 @@ class PartitionLease(WorkerLease):
     holds_jobs: Callable[[], bool]
     _is_written = False
 
-    def for_claim(self) -> list[Any]:
+    def for_claim(self) -> list[PutWithTtl]:
         self._is_written = True
         return super().for_claim()
 
@@ -49,58 +49,67 @@ class PartitionLease(WorkerLease):
             yield from super().end()
 
 
-class TenantClaims(HeldTasks):
-    """`barred` has the names of the tenants whose jobs may not start, by their IDs.
+class ClaimingRows(TaskRows):
+    """A claim is a transaction, because a split can separate the tenant rows from the queue."""
 
-    `give_back` gets each job that was claimed, and may not start. Such a job loses its place, so the row of a tenant
-    that is not known as open is read before the claim.
-    """
+    def _claim_request(self, operations: Sequence[AtomicOperation]) -> Request[Sequence[object] | None]:
+        batch = self.batch(*operations)
+        return CommitRequest(tuple((self.table, one) for one in operations), batch.convert, batch.size)
+
+    def claim(
+        self, operations: Sequence[AtomicOperation], job_ids: Sequence[str]
+    ) -> Steps[tuple[Sequence[object] | None, dict[str, bytes | None]]]:
+        """A shard that has only prepared its part reports no versions. Those of the held records are then read."""
+        results, bodies = yield from super().claim(operations, job_ids)
+        if results is None:
+            return None, {}
+        puts = {place: one for place, one in enumerate(operations) if type(one) is Put and not results[place]}
+        held = {place: put for place, put in puts.items() if put.key.startswith(self.held.start)}
+        try:
+            found = yield from read_rows(self.table, [put.key for put in held.values()])
+        except ZkvError as error:
+            raise error.with_effect("done") from None
+        results = list(results)
+        for (place, put), row in zip(held.items(), found, strict=True):
+            if row.value != put.value:
+                raise Timeout("a claim has taken longer than the worker's lease", effect="done")
+            results[place] = row.version
+        return results, bodies
+
+
+class TenantClaims(HeldTasks):
+    """`barred` has the names of the tenants whose jobs may not start, by their IDs."""
 
     _lease: PartitionLease
 
     def __init__(
-        self,
-        rows: TaskRows,
-        known: Mapping[str, TaskOptions],
-        around: Surroundings,
-        lease: PartitionLease,
-        give_back: Callable[[TaskJob], None],
+        self, rows: ClaimingRows, known: Mapping[str, TaskOptions], around: Surroundings, lease: PartitionLease
     ) -> None:
         super().__init__(rows, known, around, lease)
         lease.holds_jobs = lambda: bool(self._jobs)
         self.barred: dict[str, str] = {}
         self._barred_until_ms = -inf
-        self._open: set[str] = set()  # a hint: the IDs whose jobs could start at the last read
-        self._give_back = give_back
+        self._checks: dict[str, CheckVersion] = {}  # by ID: they hold while the jobs of that tenant may start
 
     def claim(self, waiting: Sequence[ScanRow], further: Sequence[AtomicOperation]) -> Steps[list[TaskJob] | None]:
-        if not waiting:
-            return (yield from super().claim(waiting, further))
         names = tenants_of([self._rows.record(row) for row in waiting])
-        if not self._open.issuperset(names):
-            is_open = (yield from self._read(names)) == names.keys()
-            return (yield from self._claim(waiting, further)) if is_open else None
-        calls: list[Steps[Any]] = [self._claim(waiting, further), self._read_or_none(names)]
-        jobs, allowed = yield from concurrently(calls)
-        if jobs is None:
+        checks = yield from self._checks_of(names)
+        if len(checks) < len(names):
             return None
-        for job in jobs:
-            if _id_of(job.record) not in allowed:
-                self._give_back(job)
-        return [job for job in jobs if _id_of(job.record) in allowed]
-
-    def _claim(self, waiting: Sequence[ScanRow], further: Sequence[AtomicOperation]) -> Steps[list[TaskJob] | None]:
-        sent_ms, writes_lease = self._around.now_ms(), bool(self._lease.for_claim())
-        jobs = yield from super().claim(waiting, further)
-        if jobs is not None and writes_lease:
+        sent_ms, writes_lease = self._around.now_ms(), bool(waiting and self._lease.for_claim())
+        jobs = yield from super().claim(waiting, [*checks.values(), *further])
+        if jobs is None:
+            for tenant_id in names:
+                self._checks.pop(tenant_id, None)
+        elif writes_lease:
             self._lease.written_at(sent_ms)
         return jobs
 
     def without_barred(self, waiting: Sequence[ScanRow]) -> Steps[list[ScanRow]]:
-        """Read the rows of the unknown tenants of a whole block, so that its claims need not read first."""
+        """Read the rows of the unknown tenants of a whole block, so that its claims need no read."""
         records = [self._rows.record(row) for row in waiting]
-        yield from self._read(tenants_of([record for record in records if _id_of(record) not in self._open]))
-        return [row for row, record in zip(waiting, records, strict=True) if _id_of(record) not in self.barred]
+        checks = yield from self._checks_of(tenants_of(records))
+        return [row for row, record in zip(waiting, records, strict=True) if tasks.tenant_in(record.id) in checks]
 
     def recover(self, workers: set[bytes]) -> Steps[bool]:
         """A lease can begin and end between two looks. So without any, the held records are always read."""
@@ -116,34 +125,24 @@ class TenantClaims(HeldTasks):
             return []
         key = self._rows.key(tasks.RELEASED, "")
         released = yield from self._rows.front(Span(key, key + b"\0"), 1)
-        yield from self._read(dict(self.barred))
+        yield from self._checks_of(dict(self.barred))
         return [released.condition]
 
-    def _read(self, names: dict[str, str]) -> Steps[set[str]]:
-        """Return the IDs among these whose jobs may start."""
-        present = yield from present_tenants(self._rows, names)
-        allowed = {tenant_id for tenant_id, record in present.items() if not record.holds_jobs}
-        if len(self._open) > _OPEN_MAX and not self._open.issuperset(allowed):
-            self._open.clear()
+    def _checks_of(self, names: dict[str, str]) -> Steps[dict[str, CheckVersion]]:
+        """Return the checks of those tenants whose jobs may start, and bar the others."""
+        checks = {tenant_id: self._checks[tenant_id] for tenant_id in names if tenant_id in self._checks}
+        unknown = {tenant_id: name for tenant_id, name in names.items() if tenant_id not in checks}
+        if not unknown:
+            return checks
+        present = yield from present_tenants(self._rows, unknown)
         if not self.barred:
             self._barred_until_ms = self._around.now_ms() + _BARRED_MS
-        for tenant_id, name in names.items():
-            if tenant_id in allowed:
-                self._open.add(tenant_id)
+        for tenant_id, name in unknown.items():
+            if tenant_id in present and not present[tenant_id].record.holds_jobs:
+                self._checks[tenant_id] = checks[tenant_id] = present[tenant_id].check
                 self.barred.pop(tenant_id, None)
             else:
-                self._open.discard(tenant_id)
                 self.barred[tenant_id] = name
-        return allowed
-
-    def _read_or_none(self, names: dict[str, str]) -> Steps[set[str]]:
-        """After an error, no job starts. The next claim reads first, and reports an error that lasts."""
-        try:
-            return (yield from self._read(names))
-        except ZkvError:
-            self._open.difference_update(names)
-            return set()
-
-
-def _id_of(record: Record) -> str:
-    return tasks.tenant_in(record.id)
+        while len(self._checks) > _CHECKS_MAX:
+            del self._checks[next(iter(self._checks))]
+        return checks

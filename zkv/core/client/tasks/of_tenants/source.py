@@ -9,16 +9,15 @@ from math import inf
 from typing import Final
 
 from zkv.core.client import operations as ops
-from zkv.core.client.queues.endings import Ending, Way
 from zkv.core.client.queues.rows import unchanged
 from zkv.core.client.queues.settings import Surroundings
-from zkv.core.client.queues.source import OUTAGE_PAUSE_S, Ended, Report
-from zkv.core.client.queues.task_rows import Page, TaskRows
+from zkv.core.client.queues.source import OUTAGE_PAUSE_S, Report
+from zkv.core.client.queues.task_rows import Page
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Pause, Steps
 from zkv.core.client.tasks.cluster_time import ClusterTime
 from zkv.core.client.tasks.held import TaskJob
-from zkv.core.client.tasks.of_tenants.claims import PartitionLease, TenantClaims
+from zkv.core.client.tasks.of_tenants.claims import ClaimingRows, PartitionLease, TenantClaims
 from zkv.core.client.tasks.of_tenants.cycle import TenantCycle
 from zkv.core.client.tasks.of_tenants.subqueues import TenantLimits, TenantSubqueues
 from zkv.core.client.tasks.options import TaskOptions
@@ -41,14 +40,14 @@ class PartitionSource(TaskSource):
 
     def __init__(
         self,
-        rows: TaskRows,
+        rows: ClaimingRows,
         known: Sequence[TaskOptions],
         around: Surroundings,
         lease: PartitionLease,
         time: ClusterTime,
     ) -> None:
         super().__init__(rows, known, around, lease, time)
-        self._held = held = TenantClaims(rows, self._known, around, lease, self._give_back)
+        self._held = held = TenantClaims(rows, self._known, around, lease)
         self._changes = changes = TenantLimits(rows, self._known, around)
         self._subqueues = TenantSubqueues(rows, self._known.values(), around, held, changes)
         self._cycle = TenantCycle(rows, rows.ready, self._next_wanted)
@@ -124,11 +123,6 @@ class PartitionSource(TaskSource):
         if jobs is None:
             self._survey_ms = -inf  # the cause can be a pause, or a barred tenant
         return jobs
-
-    def _give_back(self, job: TaskJob) -> None:
-        self.ended.append(Ended(job, Ending(Way.RELEASED)))
-        self._ahead.rows.clear()
-        self._survey_ms = -inf
 
     def _wait(self) -> Steps[bool]:
         self._was_woken = True

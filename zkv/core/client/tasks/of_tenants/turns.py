@@ -21,6 +21,7 @@ from zkv.errors import ZkvError
 T = TypeVar("T")
 _TURN_JOBS: Final = 64
 _TURN_MS: Final = 100
+_AHEAD_MAX: Final = 16
 _OPEN_AGAIN_MS: Final = 60_000
 
 
@@ -33,7 +34,8 @@ class PartitionTurns:
         self._around = around
         # Each worker has its own order, so that workers rarely meet. The values are the ends of the present turns.
         self._order: dict[TaskSource, float] = dict.fromkeys(sorted(sources, key=lambda _: around.random()), inf)
-        self._width = 1  # the number of looks that the last exchange has needed to fill its slots
+        self._needed = 1  # the number of looks with which the last exchange has filled its slots
+        self._ahead = 1  # the number of sources that are read together, so that later exchanges need no look
         self._opened_ms = -inf
         for source in sources:
             source.take_turns(self, _TURN_JOBS)
@@ -76,23 +78,31 @@ class PartitionTurns:
         """Give slots to the first sources, as many as each has read ahead. Subqueues can use the remaining ones."""
         shares: dict[TaskSource, int] = {}
         looked: set[TaskSource] = set()
-        width = self._width
+        width = 0
         for place, source in enumerate(awake):
             if not slots:
                 break
             if source.needs_look and source not in looked:
+                width = 2 * width or self._first_width()
                 some = [one for one in awake[place : place + width] if one.needs_look]
                 yield from concurrently([_guarded(one, one.look_ahead(_part(one, parts)), parts) for one in some])
                 looked.update(some)
-                width *= 2
             shares[source] = 0 if _part(source, parts).errors else min(source.offered, slots)
             slots -= shares[source]
         if looked:
-            self._width = len(looked.intersection(shares))
+            self._needed = len(looked.intersection(shares))
         limited = [source for source, share in shares.items() if share and source.offers_subqueues]
         for source in limited:
             shares[source] += slots // len(limited)
         return shares
+
+    def _first_width(self) -> int:
+        """Read more sources ahead while their blocks are used up, and fewer if other workers take their jobs."""
+        has_wasted = any(source.has_wasted for source in self._order)
+        for source in self._order:
+            source.has_wasted = False
+        self._ahead = max(self._ahead // 4, 1) if has_wasted else min(self._ahead + 1, _AHEAD_MAX)
+        return max(self._ahead, self._needed)
 
     def _note_turn(self, source: TaskSource, share: int) -> None:
         if not share and (source.is_drained or source.offered):

@@ -129,10 +129,11 @@ class App:
         """Creates, lists and drops the tenants of this app. See docs/guides/tenants.md."""
         return Tenants(self._name, self._connection)
 
-    def tenant(self, name: TenantName) -> TenantBlock:
+    def tenant(self, name: "TenantName | None") -> TenantBlock:
         """Return a block in which the parts that are `per_tenant` are those of one tenant: `with app.tenant("acme"):`.
 
         This sends no request. The first use of such a part raises NoSuchTenant if the tenant does not exist.
+        With None, the block has no tenant, and hides that of the code around it.
         """
         return TenantBlock(self._name, name)
 

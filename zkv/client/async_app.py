@@ -107,7 +107,7 @@ class AsyncApp:
         """Creates, lists and drops the tenants of this app."""
         return AsyncTenants(self._name, self._connection)
 
-    def tenant(self, name: TenantName) -> TenantBlock:
+    def tenant(self, name: "TenantName | None") -> TenantBlock:
         return TenantBlock(self._name, name)
 
     def around_job(self, hook: H) -> H:

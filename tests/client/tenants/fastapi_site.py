@@ -42,7 +42,7 @@ class ByClass:
         self.inner = app
 
     async def __call__(self, scope, receive, send):
-        with block(dict(scope.get("headers", ())).get(b"by-class", b"").decode()):
+        with app.tenant(dict(scope.get("headers", ())).get(b"by-class", b"").decode() or None):
             await self.inner(scope, receive, send)
 
 

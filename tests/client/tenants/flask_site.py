@@ -21,9 +21,8 @@ def seen() -> str:
 
 @site.before_request
 def enter_tenant():
-    if name := request.headers.get("by-hooks"):
-        g.tenant = app.tenant(name)
-        g.tenant.__enter__()
+    g.tenant = app.tenant(request.headers.get("by-hooks") or None)
+    g.tenant.__enter__()
 
 
 @site.teardown_request

@@ -12,7 +12,7 @@ import pytest
 import zkv
 from zkv.client import documents  # noqa: F401  it says how callers compare their tenants
 from zkv.client.tenants import context
-from zkv.client.tenants.context import Using, current_tenant
+from zkv.client.tenants.context import current_tenant
 from zkv.documents.callers import have_same_variables
 
 app = zkv.App("billing")
@@ -40,7 +40,7 @@ def test_blocks_nest_for_each_app():
     with app.tenant("a"):
         with app.tenant(7), zkv.App("other").tenant("c"):
             assert seen() == "7"
-            with Using("billing", None):
+            with app.tenant(None):
                 assert (seen(), current_tenant("other", "").name) == (None, "c")
         assert seen() == "a"
     assert context.ENTRIES.get() == ()

@@ -11,7 +11,6 @@ from random import Random
 
 import httpx
 import pytest
-import uvicorn
 
 from tests.cluster.waits import wait_until
 
@@ -80,12 +79,9 @@ def test_fastapi_under_uvicorn(app, tmp_path):
             assert notes.distinct("for") == [name]
 
 
-@pytest.mark.skipif(
-    not hasattr(uvicorn.Config("", log_config=None), "reset_contextvars"), reason="this uvicorn lacks the option"
-)
 def test_a_large_request_leaves_no_tenant_on_its_connection(tmp_path):
-    """Without the option, asyncio gives the context of a request whose reading was paused to the next request."""
-    options = "--fd=FD", "--loop=asyncio", "--reset-contextvars", "--log-level=warning"
+    """asyncio gives the context of a request whose reading was paused to the next one, whose block must hide it."""
+    options = "--fd=FD", "--loop=asyncio", "--log-level=warning"
     with (
         served(tmp_path, "uvicorn", *options, FASTAPI_SITE) as url,
         httpx.Client(base_url=url, timeout=60, trust_env=False) as browser,

@@ -233,11 +233,11 @@ def _remaining() -> tuple[_Entry, ...]:
 
 
 class TenantBlock(Using):
-    """A block whose code runs in one tenant. `App.tenant` returns it. It can be used any number of times."""
+    """A block whose code runs in one tenant, or in none. `App.tenant` returns it. It can be used many times."""
 
-    def __init__(self, app: str, name: TenantName) -> None:
+    def __init__(self, app: str, name: "TenantName | None") -> None:
         super().__init__(app, None)
-        self._name = name_text(name)
+        self._name = None if name is None else name_text(name)
 
-    def _tenant_for_entry(self) -> Tenant:
-        return Tenant(self._app, self._name)
+    def _tenant_for_entry(self) -> Tenant | None:
+        return None if self._name is None else Tenant(self._app, self._name)

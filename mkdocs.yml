@@ -49,6 +49,7 @@ nav:
       - guides/testing-programs.md
       - guides/shop.md
       - guides/changing-an-app.md
+      - guides/tenants.md
       - guides/documents.md
       - guides/document-queries.md
   - The layer below:
@@ -81,6 +82,7 @@ nav:
       - operate/console.md
       - operate/cluster.md
       - operate/leaders.md
+      - operate/tenants.md
       - operate/backup.md
       - operate/restore.md
       - operate/point-in-time.md

@@ -138,6 +138,7 @@ nav:
           - internals/rules/documents.md
           - internals/rules/redis.md
           - internals/rules/backups.md
+          - internals/rules/tenants.md
       - internals/time-outs.md
       - internals/protocol.md
       - internals/testing.md

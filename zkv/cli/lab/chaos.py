@@ -40,6 +40,7 @@ def chaos(
     gateways: Annotated[
         int, typer.Option(min=0, max=5, help="Number of gateways, with loads of redis-py and pymongo.")
     ] = 0,
+    tenants: Annotated[bool, typer.Option("--tenants", help="Add the load of an app with tenants.")] = False,
     faults: Annotated[
         str, typer.Option(metavar="KIND[,...]", help="Inject only these kinds of faults (`list` shows all).")
     ] = "",
@@ -84,7 +85,7 @@ def chaos(
     if seconds == 0:
         raise typer.BadParameter("--for must be above 0")
     _check_options(coordinators, address, keep, yes=yes)
-    _check_new_cluster_options(gateways, network, address)
+    _check_new_cluster_options(gateways, network, address, tenants=tenants)
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that SIGTERM stops all child processes, too
     seed = random.SystemRandom().randrange(1 << 32) if seed is None else seed
     folder = Path(tempfile.mkdtemp(prefix=f"zkv-chaos-{seed}-")) if keep is None else keep.absolute()
@@ -95,6 +96,7 @@ def chaos(
         nodes=nodes,
         coordinators=coordinators,
         gateways=gateways,
+        tenants=tenants,
         kinds=tuple(kind.strip() for kind in faults.split(",") if kind.strip()),
         address=address,
         rate_per_s=rate,
@@ -135,13 +137,15 @@ def _check_options(coordinators: int, address: str, keep: Path | None, *, yes: b
         raise typer.BadParameter(f"--keep {keep} is not empty")
 
 
-def _check_new_cluster_options(gateways: int, network: str | None, address: str) -> None:
+def _check_new_cluster_options(gateways: int, network: str | None, address: str, *, tenants: bool) -> None:
     if network and address:
         raise typer.BadParameter("--network needs a new cluster, not --address: its processes run behind a proxy")
     if gateways and address:
         raise typer.BadParameter("--gateways needs a new cluster, not --address: its loads flush databases")
-    if gateways and find_spec("redis") is None:
-        raise StartError("redis-py, which sends the load of Redis, is not installed", advice="run `pip install redis`")
+    if tenants and address:
+        raise typer.BadParameter("--tenants needs a new cluster, not --address: its load splits the table of all apps")
+    if (gateways or tenants) and find_spec("redis") is None:
+        raise StartError("redis-py, which these loads need, is not installed", advice="run `pip install redis`")
 
 
 def _isolate(enter: Callable[[], str], address: str, *, namespaces: bool) -> str:

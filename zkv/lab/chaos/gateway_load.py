@@ -39,14 +39,18 @@ class GatewayResult(msgspec.Struct, frozen=True):
     failures: dict[str, list[str]]
 
 
-def read_result(path: Path) -> GatewayResult | None:
-    """Read the result of the process. Returns None if the process has not written one."""
-    return msgspec.json.decode(path.read_bytes(), type=GatewayResult) if path.exists() else None
+def read_results(*paths: Path) -> GatewayResult | None:
+    """Read and combine the results of processes. Returns None if none has written one."""
+    results = [msgspec.json.decode(path.read_bytes(), type=GatewayResult) for path in paths if path.exists()]
+    whole = GatewayResult({}, {})
+    for result in results:
+        whole.counts.update(result.counts)
+        whole.failures.update(result.failures)
+    return whole if results else None
 
 
-async def _main(settings: GatewayLoadSettings) -> None:
-    from zkv.lab.chaos.gateway_drivers import RealDriver  # it needs redis-py, which is an extra
-
+def closed_stdin() -> asyncio.Event:
+    """Return an event that is set when the stdin of this process closes."""
     stopping, loop = asyncio.Event(), asyncio.get_running_loop()
 
     def stop() -> None:
@@ -54,6 +58,13 @@ async def _main(settings: GatewayLoadSettings) -> None:
         stopping.set()
 
     loop.add_reader(sys.stdin, stop)
+    return stopping
+
+
+async def _main(settings: GatewayLoadSettings) -> None:
+    from zkv.lab.chaos.gateway_drivers import RealDriver  # it needs redis-py, which is an extra
+
+    stopping = closed_stdin()
     async with zkv.AsyncClient(*settings.addresses) as client:
         driver = RealDriver(client, settings.gateways, Random(settings.seed))
         scale = Scale(_OPERATIONS / settings.rate_per_s, _PADDING, _KEY_USES)

@@ -16,11 +16,12 @@ import msgspec
 from zkv.lab.chaos.event_log import ChaosFailed
 from zkv.lab.chaos.gateway_load import GatewayLoadSettings
 from zkv.lab.chaos.load import LoadSettings
+from zkv.lab.chaos.tenant_load import TenantLoadSettings
 
 _END_S = 45.0  # far beyond the longest deadline of a request
 _GATEWAY_END_S = 300.0  # with the final reads and the checks
 
-Settings = LoadSettings | GatewayLoadSettings
+Settings = LoadSettings | GatewayLoadSettings | TenantLoadSettings
 
 
 class LoadProcesses:
@@ -28,7 +29,7 @@ class LoadProcesses:
 
     def __init__(self, settings: Sequence[Settings], folder: Path) -> None:
         self._logs = [folder / f"load-{load.name}.log" for load in settings]
-        self._end_s = _GATEWAY_END_S if any(isinstance(load, GatewayLoadSettings) for load in settings) else _END_S
+        self._end_s = _END_S if all(isinstance(load, LoadSettings) for load in settings) else _GATEWAY_END_S
         self._processes = [_start(load, log) for load, log in zip(settings, self._logs, strict=True)]
         started = zip(settings, self._processes, strict=True)
         self._holders = [

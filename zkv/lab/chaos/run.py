@@ -26,7 +26,7 @@ from zkv.lab.chaos.event_log import ChaosFailed, Listener, RunLog
 from zkv.lab.chaos.fault_context import FaultContext, Target
 from zkv.lab.chaos.faults import FAULTS, Needs
 from zkv.lab.chaos.final_reads import read_all
-from zkv.lab.chaos.gateway_load import GatewayLoadSettings, read_result
+from zkv.lab.chaos.gateway_load import GatewayLoadSettings, read_results
 from zkv.lab.chaos.history_file import now_ns
 from zkv.lab.chaos.keys import FAULT_SPLIT_POINTS, GENERATION_S, HASH, RANGE, SHARDS, SPLITS, parse_name
 from zkv.lab.chaos.link_check import check_links
@@ -38,6 +38,7 @@ from zkv.lab.chaos.proxy import SOCKETS
 from zkv.lab.chaos.proxy_network import Proxies
 from zkv.lab.chaos.shortcut_turns import ShortcutTurnCount
 from zkv.lab.chaos.small_disk import SmallDisk
+from zkv.lab.chaos.tenant_load import TenantLoadSettings
 from zkv.lab.chaos.verdict import RunData, RunVerdict
 from zkv.lab.checkers.history import Call, Verb, from_lines
 from zkv.lab.links import NETWORKS
@@ -50,6 +51,7 @@ _QUIET_S = (1.0, 3.0)  # time between two faults
 _REPLICAS = 3
 _MOVES_WITH_GATEWAYS = 6  # their loads make a hundred shards; with single moves, drains would fill most of a run
 _GATEWAY_RESULT = "gateways.json"
+_TENANT_RESULT = "tenants.json"
 
 
 class RunSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,6 +68,7 @@ class RunSettings(msgspec.Struct, frozen=True, kw_only=True):
     nodes: int = 3
     coordinators: int = 1
     gateways: int = 0
+    tenants: bool = False
     kinds: tuple[str, ...] = ()
     address: str = ""
     rate_per_s: float = 400.0
@@ -142,7 +145,7 @@ class _Run:
             self._failures,
             is_recorded,
             records_of(settings.folder),
-            read_result(settings.folder / _GATEWAY_RESULT),
+            read_results(settings.folder / _GATEWAY_RESULT, settings.folder / _TENANT_RESULT),
             cache_hits_of(settings.folder),
             self._shortcut_turns.total,
         )
@@ -269,6 +272,9 @@ class _Run:
                     result=str(settings.folder / _GATEWAY_RESULT),
                 )
             )
+        if settings.tenants:
+            result = str(settings.folder / _TENANT_RESULT)
+            loads.append(TenantLoadSettings("tenants", addresses, settings.seed, settings.rate_per_s, result))
         return loads
 
     def _ports(self, client: zkv.Client) -> list[str]:

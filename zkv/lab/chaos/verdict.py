@@ -58,8 +58,8 @@ class RunData:
 
     `skipped` has the kinds of fault that were not possible, with the reasons. `is_recorded` says whether the history is
     complete; in an incomplete one, missing operations would look like violations. `applications` has the records of
-    transfers, locks and rows with a TTL. `gateways` is the result of the loads of gateways, or None if the run had
-    none.
+    transfers, locks and rows with a TTL. `gateways` is the result of the loads of gateways and of tenants, or None if
+    the run had none.
     """
 
     seed: int

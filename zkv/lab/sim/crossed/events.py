@@ -20,6 +20,8 @@ from zkv.lab.sim.crossed.scene import Cause, Event, Scene, persist
 from zkv.lab.sim.environment.network import both_ways
 from zkv.lab.sim.processes.node import SimNode
 
+CUT_NETWORK: Final = "cut network"  # only in the loads that add it
+_CUT_S: Final = (0.3, 1.0, 2.0)
 _SHARDS_MAX: Final = 4  # a table with so many shards is not split
 _DOWN_S: Final = (0.05, 0.3, 1.0)
 _LONG_DOWN_S: Final = 7.0  # longer than the time-outs of transactions, leases and requests
@@ -101,6 +103,18 @@ def change_election_time(scene: Scene, shard: Shard, rng: Random) -> Steps[None]
         finally:
             cluster.network.repair(links)
         occurrence.took_effect = True
+
+
+def cut_off_leader(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:
+    """Cut the shard's leader off from the other servers, or from the clients, for a while."""
+    cluster = scene.cluster
+    others = rng.choice([[server.name for server in cluster.servers()], cluster.clients])
+    links = [link for leader in _leaders(scene, shard) for link in both_ways(leader.name, others)]
+    with scene.coverage.occurring(CUT_NETWORK, [shard]) as occurrence:
+        cluster.network.cut(links, "drop")
+        yield Pause(rng.choice(_CUT_S))
+        cluster.network.repair(links)
+        occurrence.took_effect = bool(links)
 
 
 def lose_majority(scene: Scene, shard: Shard, rng: Random) -> Steps[None]:

@@ -16,6 +16,7 @@ from zkv.lab.sim.crossed.native import last_copy
 from zkv.lab.sim.crossed.native.load import NativeLoad, native_limits
 from zkv.lab.sim.crossed.restored_blocks import RESTORED_BLOCKS, RestoredBlocks
 from zkv.lab.sim.crossed.scene import Load, Scene
+from zkv.lab.sim.crossed.tenants import TENANTS, TenantLoad, tenant_limits
 from zkv.lab.sim.plan import Plan
 
 
@@ -46,6 +47,7 @@ _ON_REQUEST: Final = {  # a run has one of these only if its plan includes that 
     MIGRATIONS: LoadKind((MIGRATIONS,), 1, 1, gateway_limits, GatewayLoad),
     STREAM_TIMES: LoadKind((STREAM_TIMES,), 1, 1, gateway_limits, GatewayLoad),
     DOCUMENT_TRANSACTIONS: LoadKind((DOCUMENT_TRANSACTIONS,), 1, 1, transaction_limits, DocumentTransactionLoad),
+    TENANTS: LoadKind((TENANTS,), 1, 1, tenant_limits, TenantLoad),
 }
 
 

@@ -92,7 +92,8 @@ class CrossedRun:
         load.prepare()
         if LARGE_QUOTA in scene.settings:
             scene.complete("the creation of quotas", set_large_quotas(scene))
-        self._aiming = aiming = Aiming(scene, self._uses, EVENTS | dict(load.events), self._plan)
+        events = {name: event for name, event in {**EVENTS, **load.events}.items() if event is not None}
+        self._aiming = aiming = Aiming(scene, self._uses, events, self._plan)
         load.start()
         for _ in range(self._plan.bursts):
             self._burst(aiming)

@@ -85,8 +85,8 @@ class Load(Protocol):
     """The uses of one run, and their model. A failure is an InvariantViolation, or goes to `Scene.report`."""
 
     @property
-    def events(self) -> Mapping[str, Event]:
-        """The events that this load adds to the common ones, or replaces, by name."""
+    def events(self) -> Mapping[str, Event | None]:
+        """The events that this load adds to the common ones, or replaces, by name. None removes one."""
 
     def prepare(self) -> None:
         """Enter the tables in `Scene.tables`, and run the world until the uses can begin."""

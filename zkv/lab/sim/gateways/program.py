@@ -46,7 +46,11 @@ class Program:
         own = Machine(lambda: self.wall_s(), now_s, rng.random, rng.randbytes)
         self.process.own_machine = own
         self.loop = SimulatedLoop(world, own, self.process.wake, self._unhandled)
-        self.client: AsyncClient = _Client(_Io(self.process, self.loop))
+        self.client = self.new_client(_TIMEOUT_MS)
+
+    def new_client(self, timeout_ms: int) -> AsyncClient:
+        """Return a client with its own caches of collections and tenants."""
+        return _Client(_Io(self.process, self.loop), timeout_ms)
 
     def kill(self) -> None:
         """End the process. It sends nothing more."""
@@ -103,8 +107,8 @@ class _Io:
 
 
 class _Client(AsyncClient):
-    def __init__(self, io: _Io) -> None:
-        self._timeout_ms = _TIMEOUT_MS
+    def __init__(self, io: _Io, timeout_ms: int) -> None:
+        self._timeout_ms = timeout_ms
         self._cache = io.cache
         self._io = cast(AsyncIo, io)
         self._documents = None

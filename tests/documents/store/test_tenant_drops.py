@@ -115,6 +115,7 @@ def test_another_process_finishes_a_drop_that_has_stopped_at_any_step() -> None:
 def test_a_slow_drop_spares_the_next_tenant_of_the_name() -> None:
     for shop, slow in at_each_step(filled, lambda _: tenant_drops.drop(ACME)):
         shop.run(tenant_drops.drop(ACME))
+        shop.now_ms += 1
         shop.create("acme")
         shop.run(shop.client.insert(INVOICES, [{"_id": "new"}]))
         slow.finish()

@@ -5,7 +5,7 @@ from itertools import count
 
 import pytest
 
-from tests.documents.store.stepping import Running
+from tests.documents.store.stepping import Running, at_each_step
 from tests.documents.store.stepping import restore as replace_rows
 from tests.documents.store.tenant_shop import APP, INVOICES, TenantShop, invoices_of
 from zkv.backup.format import Content, Rows
@@ -19,7 +19,7 @@ from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.collection_restores import SavedCatalogue
 from zkv.documents.store.operations.restores import SavedRow, is_restored_last, restore_catalogue
-from zkv.documents.store.operations.tenant_drops import delete_remains
+from zkv.documents.store.operations.tenant_drops import delete_remains, remove
 from zkv.documents.store.operations.tenant_restores import TenantRestore
 from zkv.errors import NoSuchTenant, NotPossible, TableExists
 
@@ -96,6 +96,12 @@ def at_each_request() -> Iterator[tuple[Case, TenantRestore, Running]]:
         yield case, restore, running
         if running.is_done:
             return
+
+
+def test_a_drop_that_a_restore_overtakes_drops_the_restored_tenant() -> None:
+    for case, dropping in at_each_step(Case, lambda _: remove(Tenant(APP, "acme"))):
+        case.run(case.restored(case.new_restore()))
+        assert dropping.finish()
 
 
 def test_killed_restore_leaves_the_old_tenant_or_the_saved_one() -> None:

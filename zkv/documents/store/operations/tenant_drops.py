@@ -58,14 +58,19 @@ def drop(tenant: Tenant) -> Steps[bool]:
 
 
 def remove(tenant: Tenant) -> Steps[str]:
-    """Commit the drop, and return the id for `delete_remains`, or "" if nothing was dropped. Raises TooLarge."""
-    first = ""
+    """Commit the drop, and return the id for `delete_remains`, or "" if nothing was dropped. Raises TooLarge.
+
+    A successor of the tenant is spared. A restored tenant is none, and has kept the time of its creation.
+    """
+    first: tenants.Record | None = None
     for _ in attempts():
         row = (yield from read_rows([tenant.key]))[tenant.key]
-        tenant_id = tenants.decode_record(row.value).id if row is not None else ""
-        if row is None or first not in ("", tenant_id) or not tenant.admits(tenant_id):
+        if row is None:
             return ""
-        first = tenant_id
+        record = tenants.decode_record(row.value)
+        first, tenant_id = first or record, record.id
+        if record.created_ms != first.created_ms or not tenant.admits(tenant_id):
+            return ""
         operations = [*(yield from removal(tenant, tenant_id)), Delete(tenant.key, row.version)]
         try:
             outcome = yield from requests.written(operations, in_parts=True)
@@ -77,7 +82,7 @@ def remove(tenant: Tenant) -> Steps[str]:
             break
         if outcome.failed == requests.LOCKED:
             yield Pause(_LOCKED_S)
-    return first
+    return tenant_id
 
 
 def removal(tenant: Tenant, tenant_id: str) -> Steps[list[AtomicOperation]]:

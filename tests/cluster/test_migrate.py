@@ -195,6 +195,24 @@ def test_command_has_exit_codes_and_json(cluster: Cluster, release: NewRelease, 
     assert "without .py" in migrate(2, "desk.py")
 
 
+@pytest.mark.slow
+def test_command_covers_the_tenants_and_names_them(cluster: Cluster, release: NewRelease, tmp_path: Path) -> None:
+    def migrate(code: int, *arguments: str) -> str:
+        return command(tmp_path, code, "--address", target(cluster), "desk", *arguments)
+
+    app = release()
+    (tmp_path / "desk.py").write_text(MODULE.format(name=app.name).replace('"tickets"', '"tickets", per_tenant=True'))
+    tickets = app.collection("tickets", per_tenant=True, indexes=["title"])
+    for name in "abc":
+        app.tenants.create(name)
+        with app.tenant(name):
+            tickets.insert_one({"_id": 1, "title": name})
+    assert "in the tenant 'b'\npassed; steps done: 1; problems: 0; tenants: 1" in migrate(0, "--tenant", "b")
+    report = json.loads(migrate(0, "--json"))
+    assert (report["tenants"], [one["tenants"] for one in report["steps"]]) == (3, [["a", "c"]])
+    assert "has no tenant 'd'" in migrate(1, "--tenant", "d")
+
+
 def test_result_that_uses_an_old_one_during_the_drop_is_dropped_too(
     release: NewRelease, monkeypatch: pytest.MonkeyPatch
 ) -> None:

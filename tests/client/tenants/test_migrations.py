@@ -178,6 +178,22 @@ def test_the_cached_results_of_the_migrated_tenants_are_dropped(app):
     assert totals() == [3, 4]
 
 
+def test_a_check_names_the_tenants_whose_waiting_jobs_no_longer_fit(app):
+    old = app.client.app("billing")
+    send, remind = (old.task(name=name, per_tenant=True)(lambda number: None) for name in ("send", "remind"))
+    old.task(name="shared")(lambda: None).enqueue()
+    app.tenants.create("c")
+    for name in "abbc":
+        with app.tenant(name):
+            send.enqueue(1)
+            remind.enqueue(1)
+    app.tenants.drop("c")
+    app.task(name="send", per_tenant=True)(lambda number, address: None)
+    unfit, gone = "the arguments no longer fit", "the code has no such task"
+    assert summary(app.migrate(check=True).problems) == [(gone, 1, []), (unfit, 3, ["a", "b"]), (gone, 3, ["a", "b"])]
+    assert summary(app.migrate(check=True, tenant="b").problems) == [(unfit, 2, ["b"]), (gone, 2, ["b"])]
+
+
 def test_a_large_collection_is_migrated_too(app):
     fill(app, "a", *range(0, 110_000, 100))
     release(app)

@@ -89,7 +89,7 @@ def add_tenant(report: MigrationReport, name: str, own: MigrationReport) -> None
             new.tenants = [name]
             if (found := _like(findings, new)) is not new:
                 found.count += new.count
-                found.tenants.append(name)
+                found.tenants += [] if found.tenants[-1] == name else [name]
 
 
 def _lists(report: MigrationReport) -> list[list[MigrationFinding]]:

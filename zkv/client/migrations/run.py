@@ -39,7 +39,7 @@ def migrate(
         yield from of_tenants.migrate_one(name_text(tenant))
     if report.tenants and not check:  # a shared function can read the documents of tenants
         yield from drop_results_of_app(app)
-    yield from migrate_queues(tasks, report, prune=prune)
+    yield from migrate_queues(tasks, report, of_tenants.names, prune=prune, with_shared=tenant is None)
     return report
 
 

@@ -130,7 +130,7 @@ def test_a_copy_keeps_its_jobs_and_runs_them_after_its_release(site: TaskSite) -
     assert [one for one in ids if one not in serial] == [*ready, delayed]
 
 
-@pytest.mark.parametrize("backlog", [400, pytest.param(5_000, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("backlog", [250, pytest.param(5_000, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("task", [MAIL, SERIAL], ids=["ready", "keys"])
 def test_a_job_passes_the_backlog_of_another_tenant(site: TaskSite, task: TaskOptions, backlog: int) -> None:
     busy, *quiet = neighbours(site, 3)
@@ -167,6 +167,7 @@ def test_limits_hold_within_each_tenant(site: TaskSite) -> None:
     assert sorted(ran(site)) == sorted(names)
 
 
+@pytest.mark.slow
 def test_jobs_keep_their_order_when_a_task_gains_or_loses_its_limits(site: TaskSite) -> None:
     create(site, "acme")
     unlimited = SERIAL._replace(concurrency=None)

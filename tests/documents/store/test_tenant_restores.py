@@ -206,3 +206,12 @@ def test_whole_restore_shows_a_tenant_with_its_collections_and_drops_a_newer_nam
         case.run(restore_catalogue(last, case.environment))
         case.sweep()
         assert (case.content(), newer in case.ids_with_documents()) == (SAVED, False)
+
+
+def test_restored_documents_are_due_for_expiry() -> None:
+    case = Case()
+    case.run(case.client.create_indexes(NEWER, [{"key": {"at": 1}, "expireAfterSeconds": 1}]))
+    case.rows = case.exported()
+    case.run(case.restored(case.new_restore("copy")))
+    prefix = upkeep.prefix(tenants.partition_of(APP, "copy"), upkeep.EXPIRY)
+    assert [value for key, (_, value) in case.memory.rows.items() if key.startswith(prefix)] == [b"billing:copy\0newer"]

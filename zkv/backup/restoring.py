@@ -326,7 +326,7 @@ class Restore:
         writer.whole_tables = {table.name for table in self._checked.tables.values()}
         self._pause(writer, self._checked.pauses)
         with self._collections.temporary(), self._tenants.loading():
-            for table, piece in self._selected(archive, writer, with_jobs=True):
+            for table, piece in self._selected(archive, writer):
                 self._write_piece(writer, table, order.split(table.name, piece)[0], last)
                 rows += rows_in(piece)
                 report(rows)
@@ -445,12 +445,10 @@ class Restore:
                 return
             yield piece
 
-    def _selected(
-        self, archive: Archive, writer: RowWriter, *, with_jobs: bool = False
-    ) -> Iterator[tuple[ArchivedTable, Content]]:
+    def _selected(self, archive: Archive, writer: RowWriter) -> Iterator[tuple[ArchivedTable, Content]]:
         """Yield the selected pieces of the backup with their tables, under their new names, until the writer stops.
 
-        `with_jobs`: also write the jobs of the selected tenants.
+        It writes the jobs of the selected tenants itself, so it may run only once.
         """
         for piece in self._pieces(archive, writer):
             if (table := self._checked.tables.get(piece.table)) is not None:
@@ -460,7 +458,6 @@ class Restore:
                     yield saved, self._collections.moved(piece)
                 if self._checked.tenants:
                     yield saved, self._tenants.moved(piece)
-                if self._checked.tenants and with_jobs:
                     self._tenants.write_jobs(piece)
 
     def _write_all(self, writer: RowWriter, table: str, rows: list[ArchivedRow]) -> None:
@@ -472,8 +469,9 @@ class Restore:
         for name, rows in owners.items():
             self._write_all(writer, name, rows)
         order = PageOrder()
-        for table, piece in self._selected(archive, writer):
-            self._write_piece(writer, table, order.split(table.name, piece)[1], [])
+        for piece in self._pieces(archive, writer):
+            if (table := self._checked.tables.get(piece.table)) is not None:
+                self._write_piece(writer, table, order.split(table.name, piece)[1], [])
         writer.finish()
 
     def _write_piece(self, writer: RowWriter, table: ArchivedTable, piece: Content, last: list[SavedRow]) -> None:

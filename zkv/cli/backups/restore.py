@@ -142,8 +142,7 @@ def restore_archive(
     if paused := len([key for key in pauses if not partition_of(key)]):  # partitions have copies
         note(f"zkv: paused queues of tasks: {paused}; `zkv queues --table documents` lists them")
     for one in job.held_tenants:
-        release = f"`app.tenants.release_jobs({one.name!r})`"
-        note(f"zkv: the tenant {one.name!r} of app {one.app} runs no jobs until {release}")
+        note(f"zkv: the tenant {one.name!r} of app {one.app} runs no jobs until `zkv tenants release-jobs`")
     if adopted is not None:
         after_restore(adopted, cluster, note)
     tables, names = [one.name for one in checked.tables.values()], [user.name for user in checked.access.users]

@@ -8,8 +8,10 @@ import pytest
 from tests.core.client.tasks.task_site import DONE, TaskSite
 from tests.core.client.tasks.tenant_site import create, drop, enqueue, jobs_of, neighbours, queue_rows, ran
 from zkv.core.client import admin
+from zkv.core.client import operations as ops
 from zkv.core.client.queues.endings import Ending, Way
 from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.client.request import AtomicRequest
 from zkv.core.client.steps import result_of
 from zkv.core.client.tasks import pauses, tenant_jobs
 from zkv.core.client.tasks.listing import JobFilter, list_jobs
@@ -73,6 +75,19 @@ def test_no_job_of_a_dropped_tenant_starts_or_is_listed(site: TaskSite, task: Ta
     (kept,) = enqueue(site, stays, task)
     assert listed(site, stays) == [(stays, "queued", kept)]
     assert [job.record.tenant for job in site.claim(dispatcher)] == [stays]
+
+
+def test_a_late_deletion_spares_the_jobs_that_a_restore_has_written_again(site: TaskSite) -> None:
+    gone_id = create(site, "gone")
+    enqueue(site, "gone", MAIL)
+    saved = queue_rows(site, "gone")
+    deletion = tenant_jobs.delete_jobs(tenants.partition_of(site.name, "gone"), gone_id)
+    request = next(deletion)
+    while not isinstance(request, AtomicRequest):
+        request = deletion.send(site.do(result_of(request)))
+    site.do(result_of(ops.mput(dict(saved), table=apps.TABLE)))
+    site.do(result_of(request))
+    assert queue_rows(site, "gone") == saved
 
 
 def test_all_rows_of_a_dropped_tenant_are_deleted(site: TaskSite) -> None:

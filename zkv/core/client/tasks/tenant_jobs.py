@@ -67,15 +67,16 @@ def delete_jobs(partition: str, tenant_id: str) -> Steps[int]:
 
 
 def _delete(rows: TaskRows, spans: Sequence[Span], tenant_id: str) -> Steps[int]:
+    """Require the versions, because a restore of the whole table can bring the rows back before a batch arrives."""
     deleted = 0
     for span in spans:
         start: bytes | None = span.start
         while start is not None:
             page = yield from _page(Span(start, span.end), _PAGE_ROWS)
-            keys = [key for key, _, _ in page.rows if owner_of(key) == tenant_id]
-            if keys:
-                yield rows.batch(*[deletion for key in keys for deletion in (Delete(key), *rows.undate(key))])
-            start, deleted = page.position, deleted + len(keys)
+            own = [Delete(key, version) for key, version, _ in page.rows if owner_of(key) == tenant_id]
+            undated = [deletion for one in own for deletion in rows.undate(one.key)]
+            if not own or (yield rows.batch(*own, *undated)) is not None:
+                start, deleted = page.position, deleted + len(own)
     return deleted
 
 

@@ -17,7 +17,7 @@ from zkv.core.formats import apps, tenants, upkeep
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.collection_restores import SavedCatalogue
 from zkv.documents.store.operations.tenant_restores import Loading, TenantRestore
-from zkv.errors import NotPossible, ZkvError
+from zkv.errors import NotPossible, SnapshotGone, ZkvError
 from zkv.lab.loads.driver import Unanswered
 from zkv.lab.loads.load import WrongReply, persist
 from zkv.lab.loads.tenants.billing import Records
@@ -49,7 +49,10 @@ class Operator:
     async def copy(self, source: str, target: str) -> str:
         """Save a tenant, and soon restore it under this name. Return what has happened. Raises NoSuchTenant."""
         rng, backup = self._records.rng, f"backup {self._records.unique()}"
-        rows = await self._save(source, backup)
+        try:
+            rows = await self._save(source, backup)
+        except SnapshotGone as error:  # a node has restarted
+            raise Unanswered(str(error), "none") from error
         await asyncio.sleep(rng.choice(_PAUSES_S))
         catalogue = SavedCatalogue()
         catalogue.add([(row.key, row.value) for row in rows])

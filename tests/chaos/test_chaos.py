@@ -203,3 +203,9 @@ def test_loads_of_gateways_pass_while_gateways_are_killed(tmp_path: Path) -> Non
 def test_run_on_thin_links_passes(tmp_path: Path) -> None:
     options = ["--network", "thin", "--no-namespaces", "--faults", "kill-leader", "--keep", str(tmp_path)]
     assert chaos("--for", "5s", "--seed", "1", *options)["passed"] is True
+
+
+@pytest.mark.release
+def test_load_of_tenants_passes_while_leaders_are_killed(tmp_path: Path) -> None:
+    verdict = chaos("--for", "10s", "--tenants", "--faults", "kill-leader", "--keep", str(tmp_path / "kept"))
+    assert msgspec.convert(verdict["checks"], dict[str, str])["tenants"] == "passed"

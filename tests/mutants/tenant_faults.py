@@ -11,7 +11,7 @@ _RESULTS = "zkv/core/client/memo_tenants.py"
 
 
 def _simulated(name: str, rule: str, breaks: str, edit: Edit) -> Mutant:
-    return Mutant(name, rule, breaks, (edit,), seeds=100, include=("crossed", "tenants"))
+    return Mutant(name, rule, breaks, (edit,), seeds=300, include=("crossed", "tenants"))
 
 
 def _tested(name: str, rule: str, breaks: str, edit: Edit, test: str) -> Mutant:
@@ -52,7 +52,14 @@ FAULTS = (
         "worker ignores that a tenant holds its jobs",
         "103",
         "a restored copy runs its jobs",
-        Edit(_JOBS + "claims.py", " if not record.holds_jobs}", "}"),
+        Edit(_JOBS + "claims.py", " and not present[tenant_id].record.holds_jobs", ""),
+    ),
+    _tested(
+        "claim does not require the tenant row",
+        "103",
+        "a job of a dropped tenant starts",
+        Edit(_JOBS + "claims.py", "[*checks.values(), *further]", "further"),
+        "tests/core/client/tasks/test_tenants.py",
     ),
     _simulated(
         "job is not bound to the id of its tenant",
@@ -61,7 +68,7 @@ FAULTS = (
         Edit("zkv/worker/app_program.py", "record.tenant, tenant_in(record.id))", "record.tenant)"),
     ),
     _simulated(
-        "tick does not require the progress of its partition",
+        "tick ignores the progress of its partition",
         "104",
         "a tenant has two jobs for one tick",
         Edit(

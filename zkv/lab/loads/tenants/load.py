@@ -314,6 +314,7 @@ class Tenants(Load):
     async def check(self) -> None:
         """Wait for the last jobs, read all tenants, and search for an order that explains all calls."""
         stopped_s = machine.wall_s()
+        await persist(self._operator.end_leases)
         await self.together([partial(persist, partial(self._finish_jobs, name)) for name in self.names])
         await persist(partial(self._require_jobs, stopped_s))
         await persist(self._require_upkeep)

@@ -38,6 +38,7 @@ class Operator:
         self._records = records
         self._store = new_store()
         self._upkeep = self._store.upkeep(app)
+        self._loadings: list[Loading] = []
 
     async def _run(self, steps: Steps[T]) -> T:
         return await run(self._client.ask, steps)
@@ -45,6 +46,12 @@ class Operator:
     async def clean_up(self) -> None:
         """Run one round of the upkeep of a worker."""
         await self._run(self._upkeep.round())
+
+    async def end_leases(self) -> None:
+        """Release the leases of all restores, and clean up. That must not harm a restored tenant."""
+        for loading in self._loadings:
+            await self._run(loading.lease.release())
+        await self.clean_up()
 
     async def copy(self, source: str, target: str) -> str:
         """Save a tenant, and soon restore it under this name. Return what has happened. Raises NoSuchTenant."""
@@ -57,6 +64,7 @@ class Operator:
         catalogue = SavedCatalogue()
         catalogue.add([(row.key, row.value) for row in rows])
         loading = self._store.loading(self._app, surroundings())
+        self._loadings.append(loading)
         restore = TenantRestore(loading, catalogue.find_tenant(self._app, source), target)
         is_silent, holds_jobs = rng.random() < _SILENT_SHARE, source != target and rng.random() < 0.7
         try:

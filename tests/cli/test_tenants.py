@@ -104,3 +104,22 @@ def test_held_jobs_are_released(app: zkv.App, command: Command) -> None:
     assert command("tenants", "release-jobs", "billing", "copy") == ""
     assert "were not held" in command("tenants", "release-jobs", "billing", "copy")
     command("tenants", "release-jobs", "billing", "nobody", code=1)
+
+
+def test_tenant_of_a_key_is_named(app: zkv.App, command: Command) -> None:
+    record = tenants.decode_record(app.client.get(tenants.row_key("billing", ODD), table=apps.TABLE) or b"")
+    key = tenants.data_prefix(tenants.partition_of("billing", ODD), record.id).decode() + "any"
+    located = json.loads(command("locate", key, "--table", apps.TABLE, "--json"))
+    assert (located["app"], located["tenant"]) == ("billing", ODD)
+    assert f"tenant {ODD!r} of app billing" in command("explain", "key", key, "--table", apps.TABLE)
+    assert "tenant" not in json.loads(command("locate", key, "--json"))
+    app.tenants.drop(ODD)
+    assert "tenant" not in json.loads(command("locate", key, "--table", apps.TABLE, "--json"))
+
+
+def test_partitions_are_not_shown_as_apps(app: zkv.App, command: Command) -> None:
+    queues = json.loads(command("queues", "--app", "billing", "--json"))
+    assert [(one["app"], one["length"]) for one in queues] == [("billing", 4)]
+    for text in command("status"), command("top"):
+        assert "\0" not in text
+        assert text.count("app billing") <= 1

@@ -88,6 +88,9 @@ _SAMPLES = (
     Sample("POST", "/v1/console/jobs", _TASKS, body={"action": "cancel"}),
     Sample("POST", "/v1/console/job", _TASKS, body={"action": "run_now", "name": "a"}),
     Sample("POST", "/v1/console/pause", _TASKS, body={"is_paused": False}),
+    Sample("GET", "/v1/console/tenant-apps"),
+    Sample("GET", "/v1/console/tenants", {"source": _TASKS["source"], "search": "a", "sort": "load", "cursor": "0"}),
+    Sample("GET", "/v1/console/tenant", {"source": _TASKS["source"], "name": "acme"}),
     Sample("GET", "/v1/cluster/key", {"table": "shop", "key": "k"}),
     *[Sample("GET", path) for path in ("/v1/cluster/events", "/", "/healthz", "/metrics", "/openapi.json")],
 )

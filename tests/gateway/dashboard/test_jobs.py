@@ -1,20 +1,16 @@
 """The console lists and changes the jobs of an app, and pauses its queue. The gateway has no code of the tasks."""
 
-import json
 import time
 from collections.abc import Iterator
-from contextlib import closing
 from datetime import UTC, datetime, timedelta
-from http.client import HTTPConnection
 from typing import Any
-from urllib.parse import urlencode
 
 import pytest
 
 import zkv
 from tests.cluster.waits import wait_until
+from tests.gateway.dashboard.app_routes import sender
 from tests.gateway.dashboard.browser_page import MARKUP, Page
-from tests.gateway.http.memory_gateway import basic
 from tests.worker.busy_app import fill_app
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import ITERATIONS_MIN, make_verifier
@@ -54,19 +50,6 @@ def cluster() -> Iterator[Cluster]:
 def client(cluster: Cluster) -> Iterator[zkv.Client]:
     with cluster.client(timeout_s=60) as connected:
         yield connected
-
-
-def sender(cluster: Cluster, app: str) -> Any:
-    def send(route: str, body: object = None, user: str = app, **query: str | None) -> Any:
-        fields = {"source": f"documents.{app}.*", "queue": "tasks:default"} | query
-        path = f"/v1/console/{route}?{urlencode({name: one for name, one in fields.items() if one is not None})}"
-        with closing(HTTPConnection("127.0.0.1", cluster.gateway().http_port, timeout=60)) as connection:
-            method, data = ("POST", json.dumps(body)) if body else ("GET", None)
-            connection.request(method, path, data, {"Authorization": basic(user)})
-            response = connection.getresponse()
-            return {"status": response.status, **json.load(response)}
-
-    return send
 
 
 def remind(to: str | int) -> None:

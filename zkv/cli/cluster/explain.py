@@ -5,6 +5,7 @@ from typing import Annotated
 import typer
 
 from zkv.cli import options as o
+from zkv.cli.cluster.key_owners import tenant_of_key
 from zkv.cli.cluster.nodes import NodeArgument
 from zkv.cli.cluster.status import load_cluster_state
 from zkv.monitoring.explanations import Explanations
@@ -55,3 +56,5 @@ def explain_key(
     """
     with o.connected(address, timeout) as client:
         print("\n".join(Explanations(load_cluster_state(client)).key(o.argument_bytes(key), table)))
+        if (tenant := tenant_of_key(client, table, o.argument_bytes(key))) is not None:
+            print(f"the key belongs to the tenant {tenant.name!r} of app {tenant.app}")

@@ -5,8 +5,9 @@ from typing import Annotated
 import typer
 
 from zkv.cli import options as o
+from zkv.cli.cluster.key_owners import tenant_of_key
 from zkv.cli.cluster.status import load_cluster_state, table_named
-from zkv.cli.render import print_json
+from zkv.cli.render import on_one_line, print_json
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner, TableInfo
 from zkv.core.shardmap.partitioner import hash_slot, partition_key
@@ -31,12 +32,17 @@ def locate(
     name = o.argument_bytes(key)
     with o.connected(address, timeout) as client:
         state = load_cluster_state(client)
+        tenant = tenant_of_key(client, table, name)
     info = table_named(state.map, table)
     shard = state.map.locate(info.table, partition_key(info.partitioner, name))
     if shard is None:
         raise Unavailable(f"the shard map has no shard for {key!r}")
+    owner: dict[str, str] = {}
+    if tenant is not None:
+        owner = {"app": tenant.app, "tenant": tenant.name if as_json else on_one_line(tenant.name)}
     row: dict[str, object] = {
         "table": table,
+        **owner,
         "partitioner": info.partitioner.name.lower(),
         "hash": hash_slot(name) if info.partitioner == Partitioner.HASH else None,
         "shard": shard.shard,

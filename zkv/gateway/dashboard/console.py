@@ -10,10 +10,14 @@ from typing import Final
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
 from zkv.core.access.rules import CLUSTER, Right
+from zkv.core.formats.apps import app_of
 from zkv.core.formats.queues import DELIMITER
 from zkv.core.formats.tables import is_of_gateways
+from zkv.core.formats.tenants import tenant_of
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS_TABLE
+from zkv.documents.store.operations.tenant_overview import namespaces_at
+from zkv.documents.store.operations.upkeep_duties import apps_with_tenants
 from zkv.errors import InvalidRequest, TooLarge, ZkvError
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.caller import Caller
@@ -30,6 +34,7 @@ from zkv.gateway.dashboard.redis_commands import RedisCommands, redis_commands
 from zkv.gateway.dashboard.redis_keys import RedisKeys
 from zkv.gateway.dashboard.rows import Rows, require_user_table
 from zkv.gateway.dashboard.sources import QUIET_S, Changes, Edit, Shown, Source
+from zkv.gateway.dashboard.tenants import Tenants
 from zkv.gateway.dashboard.texts import bytes_of, line_of
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
@@ -54,7 +59,7 @@ from zkv.net import machine
 _HEADERS: Final = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"}
 _SOURCE: Final = ("kind", "source")
 _QUEUE: Final = ("source", "queue")
-_JOBS: Final = (*_QUEUE, "task", "state")
+_JOBS: Final = (*_QUEUE, "task", "state", "tenant")
 _LOOK_AGE_S: Final = 2.0  # requests for events or dead letters within this time share one look at the cluster
 _OWNERS_SHOWN: Final = 15
 _edit = a.decoder(Edit)
@@ -68,7 +73,8 @@ class Console:
     """The handlers of the console's routes, and the background tasks that record rates and events.
 
     Invariant: a handler reads a table only through a client or session that has the rights of the user. The statuses,
-    events and counts of dead letters are shared by all users, so their handlers filter what they return.
+    events, counts of dead letters and lists of tenants are shared by all users, so their handlers filter what they
+    return.
 
     `siblings` has the other services of the process by protocol, once they have started. `statuses` is the latest
     status of each process; the other routes of the HTTP service use it too.
@@ -83,6 +89,7 @@ class Console:
         self._siblings = siblings
         self._load = SharedResult(self._read_load, _LOOK_AGE_S)
         self._history = History()
+        self._tenants = Tenants(client)
         self._events = RecentEvents(self._read_state)
         self._look_for_events = SharedResult(self._events.look, _LOOK_AGE_S)
         self._recording: list[asyncio.Task[None]] = []
@@ -94,7 +101,13 @@ class Console:
         get, read = partial(Route, "GET"), partial(Route, "GET", right=Right.READ)
         item = "/v1/console/item"
         return [
-            get("/v1/console/sources", self.sources, Needs.LOGIN, "The tables, Redis databases and collections."),
+            get(
+                "/v1/console/sources",
+                self.sources,
+                Needs.LOGIN,
+                "The tables, Redis databases and collections.",
+                query=("database",),
+            ),
             get("/v1/console/hot-keys", self.hot_keys, Needs.LOGIN, "The most requested keys that the user may read."),
             get("/v1/console/history", self.history, Needs.READ_CLUSTER, "Rates and latencies of the last hour."),
             get("/v1/console/load", self.load, Needs.READ_CLUSTER, "The clients that cause the most load."),
@@ -123,6 +136,7 @@ class Console:
                 query=("source", "queue"),
             ),
             *self._job_routes(),
+            *self._tenant_routes(),
             read(
                 "/v1/console/collection", self.collection, help="A collection's count and indexes.", query=("source",)
             ),
@@ -146,6 +160,15 @@ class Console:
             write("/v1/console/pause", self.change_pause, help="Pause or resume a queue of tasks.", query=_QUEUE),
         ]
 
+    def _tenant_routes(self) -> list[Route]:
+        get, read = partial(Route, "GET"), partial(Route, "GET", right=Right.READ)
+        listing = ("source", "search", "sort", "cursor")
+        return [
+            get("/v1/console/tenant-apps", self.tenant_apps, Needs.LOGIN, "The user's apps that have had tenants."),
+            read("/v1/console/tenants", self.tenants, help="A page of the tenants of an app.", query=listing),
+            read("/v1/console/tenant", self.tenant, help="A tenant's collections and jobs.", query=("source", "name")),
+        ]
+
     def start(self) -> None:
         """Start the background tasks that record the cluster's request rates and its events."""
         recorders = (partial(self._history.record, self.statuses.get), self._events.record)
@@ -164,7 +187,8 @@ class Console:
     async def sources(self, call: Call) -> Response:
         """List the tables, Redis databases and collections that the user may read, and say which the user may change.
 
-        `queue_tables` names the tables among them that can have work queues.
+        `queue_tables` names the tables among them that can have work queues. The collections of a tenant are listed
+        only if the query names its `database`.
         """
         shard_map = await current_map(call.open_cluster())
         tables = sorted([table.name for table in shard_map.tables])
@@ -197,6 +221,9 @@ class Console:
         if any(table == DOCUMENTS_TABLE for _, table, _ in found):
             steps = self._mongo.store.acting_for(rights).collections()
             names = {one.id: one.namespace for one in await run_steps(self._client, steps, Allowance())}
+            keys = [bytes.fromhex(key) for _, table, key in found if table == DOCUMENTS_TABLE]
+            own = [key for key in keys if _may_use(call, Right.READ, source_of(app_of(key)))]
+            names |= await run_async(self._client.ask, namespaces_at(own))
         rules = self._access.rules
         shown = await hot_keys.readable(found, partial(call.may, Right.READ), names, self._client)
         is_valid = self._access.rules is rules and all(rights.may(Right.READ, one) for one in names.values())
@@ -228,7 +255,7 @@ class Console:
     async def apps(self, call: Call) -> Response:
         """List the `sources` of the apps that the user may read. With `has_more`, a further request can find more."""
         known = await self._apps.names()
-        sources = [source for source in map(source_of, known.names) if _may_use_queues(call, Right.READ, source)]
+        sources = [source for source in map(source_of, known.names) if _may_use(call, Right.READ, source)]
         problem = "Apps can be missing, because a shard does not answer." if known.is_stuck else None
         return _json({"sources": sources, "has_more": not (known.is_complete or problem), "problem": problem})
 
@@ -239,7 +266,7 @@ class Console:
     async def dead_letters(self, call: Call) -> Response:
         """List the next dead letters of a work queue, and say whether the user may change them."""
         page = await _open_queues(call).dead_letters(call.query.get("queue", ""), call.query.get("cursor"))
-        return _json({**page, "may_write": _may_use_queues(call, Right.WRITE, call.query.get("source", "queues"))})
+        return _json({**page, "may_write": _may_use(call, Right.WRITE, call.query.get("source", "queues"))})
 
     async def change_dead_letter(self, call: Call) -> Response:
         """Apply the LetterChange in the request's body, and return the letter's name. Raises ConditionFailed."""
@@ -253,7 +280,7 @@ class Console:
         for found in tables:
             for queue in found.queues:
                 source = source_of(queue.app) if queue.app else found.table
-                if queue.counts.dead and _may_use_queues(call, Right.READ, source):
+                if queue.counts.dead and _may_use(call, Right.READ, source):
                     names = {"source": source, "queue": line_of(queue.name.encode())}
                     items.append({**names, "dead": queue.counts.dead, "at_least": queue.at_least})
         return _json({"items": items, "is_complete": all(found.is_complete for found in tables)})
@@ -265,7 +292,7 @@ class Console:
     async def jobs(self, call: Call) -> Response:
         """List the next jobs of a queue of tasks, and say whether the user may change them."""
         page = await _open_jobs(call).page(call.query.get("cursor"))
-        return _json({**page, "may_write": _may_use_queues(call, Right.WRITE, call.query["source"])})
+        return _json({**page, "may_write": _may_use(call, Right.WRITE, call.query["source"])})
 
     async def change_jobs(self, call: Call) -> Response:
         """Apply the BulkChange in the request's body to one batch of jobs."""
@@ -282,6 +309,20 @@ class Console:
         jobs, change = _open_jobs(call), a.from_json(call.request.body, _pause_change)
         await jobs.change_pause(change)
         return _json({"is_paused": change.is_paused})
+
+    async def tenant_apps(self, call: Call) -> Response:
+        """List the `sources` of the apps that have had a tenant, and that the user may read."""
+        sources = map(source_of, await run_async(self._client.ask, apps_with_tenants()))
+        return _json({"sources": [source for source in sources if _may_use(call, Right.READ, source)]})
+
+    async def tenants(self, call: Call) -> Response:
+        """List the next tenants of an app that match the query's `search`, in the order of its `sort`."""
+        app, get = _open_app(call), call.query.get
+        return _json(await self._tenants.page(app, get("search", ""), get("sort", "size"), get("cursor")))
+
+    async def tenant(self, call: Call) -> Response:
+        """Return the collections and the counts of jobs of the tenant with the query's `name`."""
+        return _json(await self._tenants.details(_open_app(call), call.query.get("name", "")))
 
     async def collection(self, call: Call) -> Response:
         """Return the number of documents and the indexes of a collection."""
@@ -359,9 +400,14 @@ class Console:
         """
         commands, rights = MongoCommands(self._mongo, call.login, call.request.host), self._rights(call)
         found: list[Shown] = []
-        for database in (await commands("admin", {"listDatabases": 1, "nameOnly": True}))["databases"]:
-            for one in (await commands(database["name"], {"listCollections": 1}))["cursor"]["firstBatch"]:
-                namespace = Namespace(database["name"], one["name"])
+        listed = await commands("admin", {"listDatabases": 1, "nameOnly": True})
+        databases = [one["name"] for one in listed["databases"]]
+        named = bytes_of(call.query.get("database", "")).decode(errors="replace")
+        if tenant_of(named) is not None and rights.may_some(Right.READ, named):
+            databases.insert(0, named)
+        for database in databases:
+            for one in (await commands(database, {"listCollections": 1}))["cursor"]["firstBatch"]:
+                namespace = Namespace(database, one["name"])
                 is_plain = one["type"] == "collection" and not one["options"].get("capped")
                 may_write = is_plain and rights.may(Right.WRITE, namespace)
                 found.append({"kind": "documents", "source": line_of(str(namespace).encode()), "may_write": may_write})
@@ -389,22 +435,36 @@ class Console:
         return redis_commands(service.session, database, call.login, call.request.host)
 
 
-def _may_use_queues(call: Call, right: Right, source: str) -> bool:
+def _may_use(call: Call, right: Right, source: str) -> bool:
     return call.may(right, source) or (bool(app_in(source)) and call.may(right, DOCUMENTS_TABLE))
+
+
+def _open_app(call: Call) -> str:
+    """Check the route's right on the app that the query's `source` names, and return its name."""
+    source = call.query.get("source", "")
+    if not (app := app_in(source)):
+        raise InvalidRequest("the `source` names no app", advice="write it as documents.APP.*")
+    _app_client(call, source)
+    return app
+
+
+def _app_client(call: Call, source: str) -> AsyncClient:
+    assert isinstance(call.route.right, Right)
+    return call.open(DOCUMENTS_TABLE if call.may(call.route.right, DOCUMENTS_TABLE) else source)
 
 
 def _open_queues(call: Call) -> Queues:
     source = call.query.get("source", "queues")
     if not (app := app_in(source)):
         return Queues(_open_table(call, source), source)
-    assert isinstance(call.route.right, Right)
-    client = call.open(DOCUMENTS_TABLE if call.may(call.route.right, DOCUMENTS_TABLE) else source)
+    client = _app_client(call, source)
     call.open_own(DOCUMENTS_TABLE)
     return Queues(client, DOCUMENTS_TABLE, app)
 
 
 def _open_jobs(call: Call) -> Jobs:
-    return _open_queues(call).jobs(call.query.get("queue", ""), call.query.get("task"), call.query.get("state"))
+    get = call.query.get
+    return _open_queues(call).jobs(get("queue", ""), get("task"), get("state"), get("tenant"))
 
 
 def _open_table(call: Call, table: str) -> AsyncClient:

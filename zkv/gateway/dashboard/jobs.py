@@ -1,6 +1,7 @@
 """Lists and changes the jobs of a queue of tasks for the console, and pauses that queue."""
 
-from typing import Final, Literal
+from collections.abc import Callable
+from typing import Final, Literal, TypeAlias, TypeVar
 
 import msgspec
 
@@ -12,13 +13,15 @@ from zkv.core.client.steps import Steps
 from zkv.core.client.tasks import pauses
 from zkv.core.client.tasks.bulk import STATES_OF, Action, change_jobs
 from zkv.core.client.tasks.listing import JobFilter, ListedJob, list_jobs
-from zkv.core.client.tasks.of_tenants.whole_queue import across, locate
+from zkv.core.client.tasks.of_tenants.whole_queue import across, choose, locate
 from zkv.core.client.tasks.stored_job import StoredJob
 from zkv.errors import ConditionFailed
 from zkv.gateway.dashboard.sources import Shown
 from zkv.gateway.dashboard.texts import bytes_of, line_of, preview_of, text_of
 from zkv.net import machine
 
+T = TypeVar("T")
+_Batch: TypeAlias = Steps[tuple[list[T], str | None]]  # items, and the cursor for further ones
 _PAGE_JOBS: Final = 10  # their bodies, of up to VALUE_BYTES_MAX each, must fit into REPLY_BYTES_MAX together
 
 
@@ -43,22 +46,21 @@ class PauseChange(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class Jobs:
-    """The jobs of one queue, opened for one request. A `task` or `state` of None stands for any."""
+    """The jobs of one queue, opened for one request. A `task`, `state` or `tenant` of None stands for any."""
 
-    def __init__(self, client: AsyncClient, rows: TaskRows, task: str | None, state: str | None) -> None:
+    def __init__(
+        self, client: AsyncClient, rows: TaskRows, task: str | None, state: str | None, tenant: str | None
+    ) -> None:
         self._ask = client.ask
         self._rows = rows
         self._chosen = JobFilter(None if task is None else _name_in(task), state)
+        self._tenant = None if tenant is None else _name_in(tenant)
 
     async def page(self, cursor: str | None) -> Shown:
         """Return the next jobs, and the states to which each action applies. A page with a cursor can be empty."""
-        items, cursor = await run_async(self._ask, across(self._rows, cursor, self._page_of))
+        items, cursor = await run_async(self._ask, self._next(cursor, _page_of))
         is_paused = await run_async(self._ask, pauses.is_paused(self._rows))
         return {"items": items, "cursor": cursor, "is_paused": is_paused, "states_of": STATES_OF}
-
-    def _page_of(self, part: TaskRows, cursor: str | None) -> Steps[tuple[list[Shown], str | None]]:
-        page = yield from list_jobs(part, self._chosen, cursor, _PAGE_JOBS)
-        return [_listed(part, job) for job in page.jobs], page.cursor
 
     async def change_one(self, change: JobChange) -> None:
         """Cancel a job or end its delay. Raises ConditionFailed if its state does not allow that."""
@@ -71,15 +73,28 @@ class Jobs:
     async def change_batch(self, change: BulkChange) -> Shown:
         """Change the next jobs of the filter, and return their `count` and the `cursor` for further ones."""
 
-        def change_in(part: TaskRows, cursor: str | None) -> Steps[tuple[list[str], str | None]]:
-            return change_jobs(part, change.action, self._chosen, cursor, _wall_ms())
+        def change_in(part: TaskRows, chosen: JobFilter, cursor: str | None) -> _Batch[str]:
+            return change_jobs(part, change.action, chosen, cursor, _wall_ms())
 
-        ids, cursor = await run_async(self._ask, across(self._rows, change.cursor, change_in))
+        ids, cursor = await run_async(self._ask, self._next(change.cursor, change_in))
         return {"count": len(ids), "cursor": cursor}
 
     async def change_pause(self, change: PauseChange) -> None:
         """Pause or resume the queue. Raises NotPossible if one of its workers would ignore the pause."""
         await run_async(self._ask, pauses.pause(self._rows) if change.is_paused else pauses.resume(self._rows))
+
+    def _next(self, cursor: str | None, step: Callable[[TaskRows, JobFilter, str | None], _Batch[T]]) -> _Batch[T]:
+        """Run `step` on the next jobs of the tenant, or of the whole queue. Raises NoSuchTenant."""
+        if self._tenant is None:
+            return (yield from across(self._rows, cursor, lambda part, at: step(part, self._chosen, at)))
+        (part,), tenant_id = yield from choose(self._rows, self._tenant)
+        assert isinstance(part, TaskRows)
+        return (yield from step(part, self._chosen._replace(tenant_id=tenant_id), cursor))
+
+
+def _page_of(part: TaskRows, chosen: JobFilter, cursor: str | None) -> _Batch[Shown]:
+    page = yield from list_jobs(part, chosen, cursor, _PAGE_JOBS)
+    return [_listed(part, job) for job in page.jobs], page.cursor
 
 
 def _listed(rows: TaskRows, job: ListedJob) -> Shown:

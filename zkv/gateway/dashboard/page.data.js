@@ -102,8 +102,13 @@ function unfollow() {
 
 // Sources and addresses -----------------------------------------------------------------------------------------------
 
+/** The database of a tenant, if the source is one of its collections. */
+const tenantDatabaseOf = ({kind, source}) => kind === "documents" ? /^[^.:]+:[^.]+/.exec(source ?? "")?.[0] : undefined;
+
+/** Of all tenants, only the one that the address names has its collections among the sources. */
 async function readSources() {
-  const answer = await ask("console/sources");
+  const query = new URLSearchParams(location.hash.slice(location.hash.indexOf("?") + 1));
+  const answer = await ask("console/sources", {database: tenantDatabaseOf(Object.fromEntries(query))});
   if (answer.detail || answer.problem) notify(answer.problem ?? problemText(answer));
   if (answer.detail) return false;
   sources = answer.sources;
@@ -127,7 +132,8 @@ function showData(query) {
   const before = place, named = query.has("source") && {kind: KINDS[query.get("kind")] ? query.get("kind") : "rows", source: query.get("source")};
   const source = named ? findSource(named.kind, named.source) ?? named : findSource("rows", "default") ?? sources[0];
   place = {source, search: query.get("search") ?? "", name: query.get("name")};
-  for (const control of [$("follow"), $("searching")]) control.hidden = !source;
+  $("searching").hidden = !source;
+  $("follow").hidden = !source || Boolean(tenantDatabaseOf(source)); // a tenant has no change streams
   $("new").hidden = !source?.may_write;
   $("read-only").hidden = !source || Boolean(source.may_write);
   $("source-name").textContent = source ? (source.kind === "redis" ? "Redis " : "") + sourceLabel(source) : "You may not read any data.";
@@ -153,7 +159,7 @@ function showData(query) {
 
 /** Show what the address names. The other pages only hide the data, so a draft survives a visit to them. */
 async function route() {
-  const hash = location.hash, isData = hash.startsWith("#data") || (!hash && !seesCluster), isQueues = hash.startsWith("#queues");
+  const hash = location.hash, isData = hash.startsWith("#data") || (!hash && !seesCluster);
   const query = new URLSearchParams(hash.slice(hash.indexOf("?") + 1));
   const keepsItem = query.get("name") === place.name && query.get("source") === place.source?.source && query.get("kind") === place.source.kind;
   if (isData && !keepsItem && !await mayLeave()) return history.replaceState(null, "", shownHash || "#data");
@@ -161,13 +167,15 @@ async function route() {
   if (isData && shownHash !== null && ($("data").hidden || isUnknown)) await readSources();
   if (hash !== location.hash) return;
   shownHash = hash;
-  const wereQueuesHidden = $("queues").hidden;
-  const pages = [[$("overview"), $("to-overview"), !isData && !isQueues], [$("data"), $("to-data"), isData], [$("queues"), $("to-queues"), isQueues]];
-  for (const [content, link, isShown] of pages) {
-    content.hidden = !isShown;
-    markCurrent(link, isShown);
+  const pages = [
+    [$("data"), $("to-data"), isData, showData], [$("queues"), $("to-queues"), hash.startsWith("#queues"), showQueues],
+    [$("tenants"), $("to-tenants"), hash.startsWith("#tenants"), showTenants], [$("overview"), $("to-overview"), true, refreshOverview]];
+  const [shown, , , show] = pages.find(([, , isNamed]) => isNamed), isEntered = shown.hidden;
+  for (const [content, link] of pages) {
+    content.hidden = content !== shown;
+    markCurrent(link, content === shown);
   }
-  if (isData) showData(query); else if (isQueues) showQueues(query, wereQueuesHidden); else refreshOverview();
+  show(query, isEntered);
 }
 
 async function start() {
@@ -188,6 +196,6 @@ addEventListener("beforeunload", event => { if (hasDraft()) event.preventDefault
 document.addEventListener("keydown", event => {
   if (event.key !== "/" || event.ctrlKey || event.metaKey || event.altKey || event.target.matches("input, select, textarea")) return;
   event.preventDefault();
-  ($("data").hidden ? $("key") : $("search")).focus();
+  (!$("data").hidden ? $("search") : !$("tenants").hidden ? $("tenant-search") : $("key")).focus();
 });
 start();

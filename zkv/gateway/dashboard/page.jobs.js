@@ -9,11 +9,12 @@ const JOB_ACTIONS = {
 
 const jobPager = new Pager($("job-list"), $("job-progress"), $("more-jobs"), "job", undefined, null, "No job matches.");
 const wordList = new Intl.ListFormat("en-GB");
+const tenantScope = ({tenant}) => tenant ? [" of the tenant ", stored("b", tenant)] : [];
 
 /** Each button keeps the queue and the filter of its list, so an action never applies to another one. */
 function listJobs(queue, filter) {
-  $("jobs-queue").replaceChildren(stored("span", queue.queue));
-  $("to-letters").href = queueLink(queue, {view: "letters"});
+  $("jobs-queue").replaceChildren(stored("span", queue.queue), ...tenantScope(filter));
+  $("to-letters").href = queueLink(queue, filter.tenant ? {tenant: filter.tenant, state: "dead"} : {view: "letters"});
   $("job-task").value = filter.task ?? "";
   $("job-state").value = filter.state ?? "";
   $("job-actions").replaceChildren();
@@ -29,7 +30,8 @@ function listJobs(queue, filter) {
     $("paused").hidden = !answer.is_paused;
     if (answer.may_write) {
       statesOf = answer.states_of;
-      $("job-actions").replaceChildren(...bulkButtons(queue, filter, statesOf), pauseButton(queue, answer.is_paused));
+      $("job-actions").replaceChildren(...bulkButtons(queue, filter, statesOf));
+      if (!filter.tenant) $("job-actions").append(pauseButton(queue, answer.is_paused)); // a pause applies to all tenants
     }
     return answer;
   });
@@ -88,7 +90,7 @@ function bulkButtons(queue, filter, statesOf) {
     const states = statesOf[action].filter(state => filter.state ? state === filter.state : state !== "dead");
     const scope = element("p", [
       `This applies to all ${wordList.format(states)} jobs of `, filter.task ? stored("b", filter.task) : element("b", "every task"),
-      " in ", stored("span", queue.queue), ` (${ownerLabel(queue.source)}), also to those that are not listed yet.`]);
+      " in ", stored("span", queue.queue), ...tenantScope(filter), ` (${ownerLabel(queue.source)}), also to those that are not listed yet.`]);
     const act = async () => await confirmed(`${all}?`, scope, all, "Back") && changeAllJobs(queue, filter, action);
     return states.length ? [actionButton(all, act, style)] : [];
   });
@@ -116,7 +118,7 @@ async function changeAllJobs(queue, filter, action) {
 
 function applyJobFilter(event) {
   event.preventDefault();
-  const link = queueLink(selectedQueue, {task: $("job-task").value || null, state: $("job-state").value || null});
+  const link = queueLink(selectedQueue, {task: $("job-task").value || null, state: $("job-state").value || null, tenant: queueQuery.get("tenant")});
   if (link === location.hash) showSelectedQueue(); else location.hash = link;
 }
 

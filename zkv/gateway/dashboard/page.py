@@ -9,14 +9,15 @@ from typing import Final
 from zkv.gateway.http.messages import Response
 
 # The scripts run as one, in this order.
-_FILES: Final = ("html", "css", "js", "overview.js", "json.js", "item.js", "queues.js", "jobs.js", "data.js")
+_SCRIPTS: Final = ("js", "overview.js", "json.js", "item.js", "queues.js", "jobs.js", "tenants.js", "data.js")
 
 
 @cache
 def page() -> Response:
     """Return the page. Its security policy allows only its own script, so stored data can never run as a script."""
     folder = files(__package__)
-    document, style, *scripts = (folder.joinpath(f"page.{name}").read_text("utf-8") for name in _FILES)
+    names = ("html", "css", *_SCRIPTS)
+    document, style, *scripts = (folder.joinpath(f"page.{name}").read_text("utf-8") for name in names)
     script = "\n".join(scripts)
     allowed = {
         "default-src": "'none'",

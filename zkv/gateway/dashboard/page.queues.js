@@ -7,7 +7,7 @@ const DEAD_COUNTS_EVERY_MS = 30_000;
 
 let queueTables = []; // the tables that can have queues, and that the user may read
 let selectedQueue = null; // `source` is its table or app, and `queue` its name
-let queueQuery = null; // of the page's address; it also has the `view`, and the `task` and `state` of the listed jobs
+let queueQuery = null; // of the page's address; it also has the `view`, and the `task`, `state` and `tenant` of the listed jobs
 
 const appIn = source => /^documents\.(.+)\.\*$/.exec(source)?.[1];
 const ownerLabel = source => appIn(source) ? `app ${appIn(source)}` : source;
@@ -173,7 +173,7 @@ function showSelectedQueue() {
   $("letters").replaceChildren();
   jobPager.end();
   showActivity();
-  if (showsJobs) listJobs(selectedQueue, {task: queueQuery.get("task") || null, state: queueQuery.get("state") || null});
+  if (showsJobs) listJobs(selectedQueue, Object.fromEntries(["task", "state", "tenant"].map(part => [part, queueQuery.get(part) || null])));
   else listDeadLetters();
 }
 

@@ -107,9 +107,9 @@ class Queues:
         """Return the fields of the Activity of a queue of tasks."""
         return (await run_async(self._client.ask, read_activity(self._task_rows(queue))))._asdict()
 
-    def jobs(self, queue: str, task: str | None, state: str | None) -> Jobs:
+    def jobs(self, queue: str, task: str | None, state: str | None, tenant: str | None) -> Jobs:
         """Open the jobs of a queue of tasks."""
-        return Jobs(self._client, self._task_rows(queue), task, state)
+        return Jobs(self._client, self._task_rows(queue), task, state, tenant)
 
     async def row_of_app(self, name: str) -> Shown | None:
         """Return a row of the app's queues as `Rows.item` does. Of the `body` of a job, it has only the job's value."""

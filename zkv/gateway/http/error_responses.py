@@ -40,6 +40,7 @@ _STATUSES: Final[dict[type[ZkvError], HTTPStatus]] = {
     UnsupportedCoding: HTTPStatus.UNSUPPORTED_MEDIA_TYPE,
     errors.AccessDeniedError: HTTPStatus.FORBIDDEN,
     errors.NoSuchTable: HTTPStatus.NOT_FOUND,
+    errors.NoSuchTenant: HTTPStatus.NOT_FOUND,
     errors.HistoryGone: HTTPStatus.GONE,
     errors.TableExists: HTTPStatus.CONFLICT,
     errors.Conflict: HTTPStatus.CONFLICT,

@@ -82,3 +82,11 @@ def listed(app: str) -> Steps[list[Listed]]:
     """Read all tenants of an app, in the order of their names. One that exists throughout is among them."""
     parts = yield from concurrently([listed_in(partition) for partition in apps.partitions(app)])
     return sorted([one for part in parts for one in part], key=lambda one: one.name)
+
+
+def tenant_at(key: bytes) -> Steps[Tenant | None]:
+    """Find the tenant whose collections or cached results have this key, or None."""
+    if not (tenant_id := tenants.id_in(key)) or not (partition := apps.partition_of(key)):
+        return None
+    names = [one.name for one in (yield from listed_in(partition)) if one.record.id == tenant_id]
+    return Tenant(apps.app_in(partition), names[0], tenant_id) if names else None

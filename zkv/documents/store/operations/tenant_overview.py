@@ -87,14 +87,9 @@ ORDERS: Final[Mapping[str, Callable[[Summary], Any]]] = {
 }
 
 
-def has_tenants(app: str) -> Steps[bool]:
-    """Read whether the app has ever had a tenant."""
-    return (yield from read_row(upkeep.app_key(app))) is not None
-
-
 def read_overview(app: str) -> Steps[Overview]:
     """Read all tenants of an app. It asks for the load first, because its own reads add to that."""
-    if not (yield from has_tenants(app)):
+    if (yield from read_row(upkeep.app_key(app))) is None:
         return Overview([], True)
     partitions = apps.partitions(app)
     use = yield from read_use(app, apps.app_prefix(partitions[0]), after_prefix(apps.app_prefix(partitions[-1])))
@@ -120,18 +115,10 @@ def read_details(tenant: Tenant) -> Steps[Details]:
     return Details(summary, counts, jobs, use.is_complete)
 
 
-def tenant_at(key: bytes) -> Steps[Tenant | None]:
-    """Find the tenant whose collections or cached results have this key, or None."""
-    if not (tenant_id := tenants.id_in(key)) or not (partition := apps.partition_of(key)):
-        return None
-    names = [one.name for one in (yield from directory.listed_in(partition)) if one.record.id == tenant_id]
-    return Tenant(apps.app_in(partition), names[0], tenant_id) if names else None
-
-
 def namespaces_at(keys: Sequence[bytes]) -> Steps[dict[bytes, Namespace]]:
     """Return the names of the collections, by their ids, of the tenants that have these keys."""
     prefixes = sorted({tenants.data_prefix_of(key) for key in keys})
-    owners = yield from concurrently([tenant_at(prefix) for prefix in prefixes])
+    owners = yield from concurrently([directory.tenant_at(prefix) for prefix in prefixes])
     lists = yield from concurrently([listed_names(name_key(one.database, "")) for one in owners if one is not None])
     return {collection.id: collection.namespace for some in lists for collection in some}
 

@@ -20,6 +20,7 @@ SMALL = {
     "collection": ("--megabytes 40 --kill-every-s 2", "by gateway"),
     "damage": ("--mb 10 --rounds 3", ""),
     "hit_rate": ("redis-server --keys 10000", ""),
+    "invoicing": ("DIRECTORY --kills 6 --invoices 40", ""),
     "job_lists": ("--others 4000 --letters 1000", "times"),
     "joins": ("--nodes 4 --rows 20000 --rate 500", ""),
     "large_collections": ("--elements 10000 --commands 20", "."),

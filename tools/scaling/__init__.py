@@ -1,1 +1,1 @@
-"""The benchmark of scaling: `loads.py` sends requests, `measurement.py` finds their cost, and `plot.py` draws it."""
+"""The benchmark of scaling. Begin with `__main__`: `slowed` has the method, and `measurement` the rounds."""

@@ -1,79 +1,65 @@
-"""Measures how much more a cluster serves with more nodes, with real processes on one Linux machine.
+"""Measures how much more a cluster serves with more nodes, with real processes on one idle Linux machine.
 
     python -m tools.scaling --plot scaling.svg
-    python -m tools.scaling --nodes 12 --loads redis_pipeline --adapt 15    # do zkv's own splits help this load?
+    python -m tools.scaling --nodes 3 12 24 --loads orders tenant_orders
 
-Capacity is one second divided by the busiest node's CPU time for an operation: what the cluster would serve if each
-node had a core of its own. The callers grow with the nodes, unless the load has one leader.
-The exit status is 1 if a measured operation has failed.
+Each node gets only a part of a core, so that all can be saturated, and the rates are multiplied by that slow-down.
+zkv places the shards itself, with shorter timers and a lower `--hot`. Then the clusters and loads take turns.
+The exit status is 1 if an operation has failed, an invariant is broken, or a figure is refused.
 """
 
 import argparse
-import resource
 import sys
-from collections import defaultdict
+from contextlib import ExitStack
+from itertools import groupby
 from pathlib import Path
-from statistics import median_high
 
-from tools.scaling import plot
-from tools.scaling.loads import LOADS, TIMEOUT_S
-from tools.scaling.measurement import NODES_PER_PROCESS, Cost, Measurement
-from zkv.lab.bench.worker import Worker
-from zkv.testing import Cluster
+from tools.scaling import plot, results
+from tools.scaling.loads import LOADS
+from tools.scaling.measurement import Measurement
+from tools.scaling.rig import NODES_PER_PROCESS
+from zkv.server.process_tuning import raise_open_files_limit
 
-_USUAL = ["put", "put_lone", "hot_put", "ascending", "queue", "app"]
+_USUAL = [load for load in LOADS if load not in ("hot_put", "ascending")]
 
 
 def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     sizes = range(NODES_PER_PROCESS, 25, NODES_PER_PROCESS)
-    parser.add_argument("--nodes", nargs="+", type=int, choices=sizes, default=[3, 6, 12])
+    parser.add_argument("--nodes", nargs="+", type=int, choices=sizes, default=[3, 12])
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=_USUAL, metavar="LOAD", help=", ".join(LOADS))
-    parser.add_argument("--runs", type=int, default=3, help="runs of each load on one cluster; their median counts")
-    parser.add_argument("--seconds", type=float, default=1, help="length of a run, for each three nodes")
-    parser.add_argument("--quiet", type=float, default=12, help="seconds without a move before the first load")
-    parser.add_argument("--adapt", type=float, help="allow load splits for so many seconds, and measure again")
+    parser.add_argument("--rounds", type=int, default=3, help="turns of each load; their median counts")
+    parser.add_argument("--seconds", type=float, default=4, help="length of a turn")
+    parser.add_argument("--slower", type=float, help="the slow-down; by default it suits the load and two cores")
+    parser.add_argument("--quiet", type=float, default=17, help="seconds without a move before the first turn")
     parser.add_argument("--plot", type=Path, help="the SVG file to write")
     return parser.parse_args()
 
 
-def _median(measurement: Measurement, load: str, workers: list[Worker], options: argparse.Namespace) -> Cost:
-    """Print and return the cost in the median run, with the errors of all runs."""
-    runs = [measurement.cost(load, workers, options.seconds) for _ in range(options.runs)]
-    cost = median_high(runs)._replace(errors=sum(run.errors for run in runs))
-    each = " ".join(f"{run.busiest_us:.1f}" for run in runs)
-    print(
-        f"  {load:15} busiest node {cost.busiest_us:.1f} us ({each}), all nodes {cost.all_us:.0f} us, "
-        f"{cost.messages:.2f} messages, {cost.flushes:.2f} flushes, {cost.shards} shards, {cost.errors} errors",
-        flush=True,
-    )
-    return cost
-
-
 def main() -> int:
-    """Measure each load on a cluster of each size, and print and draw the capacities."""
+    """Measure the loads, and print and draw their gains."""
     options = _options()
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    sizes, errors = sorted(set(options.nodes)), 0
-    capacities: plot.Capacities = defaultdict(dict)
-    for nodes in sizes:
-        print(f"{nodes} nodes, for each operation:", flush=True)
-        with Cluster(nodes) as cluster, cluster.client(timeout_s=TIMEOUT_S) as client:
-            measurement = Measurement(cluster, client, options.quiet)
-            for load in dict.fromkeys(options.loads):
-                with measurement.processes(load) as workers:
-                    costs = [_median(measurement, load, workers, options)]
-                    if options.adapt:
-                        measurement.adapt(workers, options.adapt)
-                        costs.append(_median(measurement, load, workers, options))
-                        print(f"  {load:15} costs {costs[1].busiest_us / costs[0].busiest_us:.2f} times as much now")
-                errors += sum(cost.errors for cost in costs)
-                capacities[LOADS[load].title][nodes] = 1e6 / costs[-1].busiest_us
-    print(f"\n{plot.table(capacities, sizes)}")
+    raise_open_files_limit()
+    sizes, by_load = sorted(set(options.nodes)), dict[str, list[results.Round]]()
+    failures = []
+    for placed_by, sharing in groupby(LOADS, lambda load: LOADS[load].placed_by):
+        if loads := [load for load in sharing if load in options.loads]:
+            slower = options.slower or LOADS[loads[0]].slower * max(sizes[-1], 12)
+            with ExitStack() as stack:
+                measurement = Measurement(stack, sizes, placed_by, slower, options.quiet)
+                measurement.place()
+                for group in [list(some) for _, some in groupby(loads, lambda load: LOADS[load].group)]:
+                    by_load |= dict.fromkeys(group, measurement.rounds(group, options.rounds, options.seconds))
+            failures += measurement.failures
+    tables = results.tables(by_load, sizes)
+    print("", tables, *failures, sep="\n")
     if options.plot:
-        plot.draw(capacities, sizes, options.plot)
-    return int(errors > 0)
+        gains = {
+            LOADS[load].title: [results.gain(rounds, load, nodes, sizes[0]) for nodes in sizes]
+            for load, rounds in by_load.items()
+        }
+        plot.draw(gains, sizes, options.plot)
+    return int(bool(failures) or "refused" in tables)
 
 
 if __name__ == "__main__":

@@ -1,130 +1,150 @@
-"""Measures what an operation costs the nodes of one cluster."""
+"""Lets zkv place the shards for one load, and then gives each load, cluster and number of callers its turns."""
 
+import asyncio
+import multiprocessing
 import os
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
-from typing import Final, NamedTuple
-from urllib.parse import urlsplit
+from contextlib import ExitStack
+from operator import sub
+from statistics import mean, median
+from typing import Final
 
-import zkv
-from tools.scaling import layout
-from tools.scaling.loads import KEYS, LOADS, TABLE, VALUE, Task
-from zkv.core.client import admin
-from zkv.lab.bench.plan import Outcome
+from tools.scaling import rows, shop, warehouses
+from tools.scaling.loads import LOADS, Task
+from tools.scaling.results import Cell, Round, Turn
+from tools.scaling.rig import NODES_PER_PROCESS, Rig, wait_for_rest
 from zkv.lab.bench.resource_usage import cpu_s_of, sample, usage
-from zkv.lab.bench.worker import Worker, begin_together
-from zkv.testing import Cluster
 
-NODES_PER_PROCESS: Final = 3  # so many nodes get one load process, and one gateway
-_PROCESSES_OF_ONE_LEADER: Final = 4  # for any number of nodes, or larger batches would look like a gain from nodes
-_WARM_UP_S: Final = 0.5  # for each load process
-_REST_SAMPLES: Final = 3  # the lowest counts, because background work can follow the first writes
-_REST_PART_MAX: Final = 0.5  # of a node's CPU time in a run
-_HOT: Final = 20  # `zkv tune --hot`: one core cannot make the load at which a large cluster splits by default
-_HOT_FOR_S: Final = 2
+_WAREHOUSES_PER_NODE: Final = 3  # of the largest cluster; with one, two in a partition would be the limit
+_PLACING_S_MAX: Final = 150
+_REST_SAMPLES: Final = 3
+_REST_S: Final = 1.0
 
 
-class Cost(NamedTuple):
-    """The cost of one operation, and the shards and errors of its run. Costs sort by the busiest node's CPU time."""
-
-    busiest_us: float
-    all_us: float
-    messages: float
-    flushes: float
-    shards: int
-    errors: int
+def _spin() -> None:
+    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+    parent = os.getppid()
+    while os.getppid() == parent:
+        sum(range(10_000))
 
 
 class Measurement:
-    """Fills a new cluster, waits for its balance, and then runs loads on it.
+    """Starts a cluster of each size. `failures` describes the failed operations and the broken invariants.
 
-    All processes share one core, and none preempts another. So requests queue, roughly as in a saturated cluster.
+    A process with the lowest priority spins on each core, because a core that has been idle is slower. The CPU time of
+    these processes is what the machine had left.
     """
 
-    def __init__(self, cluster: Cluster, client: zkv.Client, quiet_s: float) -> None:
-        self._cluster = cluster
-        self._client = client
-        self._nodes = cluster.names[1:]
-        client.ask(admin.set_gathering(is_on=False)).result()  # as if each node had its own machine
-        client.ask(admin.set_load_split(0)).result()
-        client.drop_table("default")  # its shards depend on when each node has joined
-        client.create_table(TABLE)
-        for first in range(0, KEYS, 1_000):
-            client.mput({b"key%d" % number: VALUE for number in range(first, first + 1_000)}, table=TABLE)
-        layout.wait_for_balance(client, quiet_s)
-        rests = [self._use_at_rest() for _ in range(_REST_SAMPLES)]
-        self._cores_at_rest = {node: min(rest[node] for rest in rests) for node in self._nodes}
+    def __init__(self, stack: ExitStack, sizes: list[int], placed_by: str, slower: float, quiet_s: float) -> None:
+        self.failures: list[str] = []
+        self._quiet_s = quiet_s
+        self._spinners = []
+        for _ in os.sched_getaffinity(0):
+            spinner = multiprocessing.get_context("fork").Process(target=_spin, daemon=True)
+            spinner.start()
+            stack.callback(spinner.kill)
+            self._spinners.append(spinner.pid or 0)
+        self._rigs = {nodes: Rig(stack, nodes) for nodes in sizes}
+        self._placed_by = placed_by
+        self._slower = slower
+        self._cores_at_rest: dict[int, float] = {}
 
-    @contextmanager
-    def processes(self, load: str) -> Iterator[list[Worker]]:
-        """Prepare the load, and yield its processes after a warm-up."""
-        cluster, count = self._cluster, len(self._nodes) // NODES_PER_PROCESS
-        if LOADS[load].has_one_leader:
-            count = _PROCESSES_OF_ONE_LEADER
-        layout.prepare(self._client, load, self._nodes)
-        ports: list[int | None] = [None] * count
-        if load.startswith("redis"):
-            gateways = [f"gateway{number + 1}" for number in range(count)]
-            cluster.start(*[name for name in gateways if name not in cluster.running()])
-            ports = [urlsplit(cluster.gateway(name).redis_url).port for name in gateways]
+    def rounds(self, loads: list[str], count: int, seconds: float) -> list[Round]:
+        """Measure loads of one group. The smallest cluster also gets the callers of each larger one."""
+        sizes = sorted(self._rigs)
+        for rig in self._rigs.values() if "tpcc" in loads else ():  # only now, or its bytes would move the tenants
+            self._create("tpcc", rig)
+        pairs = sorted({(nodes, nodes) for nodes in sizes} | {(sizes[0], nodes) for nodes in sizes})
+        cells = [Cell(load, *pair) for pair in pairs for load in loads]
+        for cell in cells:
+            self._warm_up(cell)
+        self._measure_rest()
+        found = []
+        for number in range(count):  # the order alternates, so that a trend of the machine favours no cell
+            found.append({cell: self._turn(cell, seconds) for cell in cells[:: -1 if number % 2 else 1]})
+        for rig in self._rigs.values():
+            self._check(rig, loads)
+        return found
+
+    def _task(self, load: str, rig: Rig) -> Task:
+        return Task(load, rig.cluster.address, _WAREHOUSES_PER_NODE * max(self._rigs), self._slower)
+
+    def place(self) -> None:
+        """Create the data, and let zkv place its shards. They then stay. A hash table needs no load for that."""
+        load, rigs = self._placed_by, list(self._rigs.values())
+        for rig in rigs:
+            self._create(load, rig)
+        loaded = [rig for rig in rigs if load]
+        workers = [rig.warm(self._task(load, rig), len(rig.nodes) // NODES_PER_PROCESS) for rig in loaded]
         with ExitStack() as stack:
-            tasks = [Task(load, cluster.address, len(self._nodes), port) for port in ports]
-            workers = [stack.enter_context(Worker("tools.scaling.loads", task)) for task in tasks]
-            for worker in workers:
-                worker.receive(str)
-            self._pin()
-            _run(workers, _WARM_UP_S * count)
-            yield workers
+            for rig, own in zip(loaded, workers, strict=True):
+                stack.enter_context(rig.sending(load, own))
+            for rig in rigs:
+                rig.control.set(is_placing=True)
+                stack.callback(rig.control.set)
+            took_s = wait_for_rest(rigs, self._quiet_s, _PLACING_S_MAX)
+            print("shards still move" if took_s is None else f"shards are placed after {took_s:.0f} s", flush=True)
+            for rig in loaded:
+                print(f"  {len(rig.nodes)} nodes: {rig.spread()}", flush=True)
 
-    def adapt(self, workers: list[Worker], seconds: float) -> None:
-        """Run the load while zkv may split and move shards for it."""
-        self._client.ask(admin.change_settings(balance=True)).result()
-        self._client.ask(admin.set_load_split(_HOT, _HOT_FOR_S)).result()
-        _run(workers, seconds)
-        self._client.ask(admin.set_load_split(0)).result()
-        _run(workers, _WARM_UP_S * len(workers))
+    def _create(self, load: str, rig: Rig) -> None:
+        if not load:
+            rows.create(rig.client)
+        elif load == "tenant_orders":
+            asyncio.run(shop.create(rig.cluster.address))
+        else:
+            asyncio.run(warehouses.create(self._task(load, rig)))
 
-    def cost(self, load: str, workers: list[Worker], seconds: float) -> Cost:
-        """Run the load for `seconds` for each of its processes. What a node uses at rest does not count."""
-        first, before, began = sample(self._client), self._cpu_s(), time.monotonic()
-        outcomes = _run(workers, seconds * len(workers))
-        after, took, last = self._cpu_s(), time.monotonic() - began, sample(self._client)
-        done = sum(outcome.requests for outcome in outcomes)
-        used_s = []
-        for node in self._nodes:
-            whole_s = after[node] - before[node]
-            used_s.append(whole_s - min(self._cores_at_rest[node] * took, whole_s * _REST_PART_MAX))
-        rate = done / (last.at - first.at)
-        counts = usage(first, last, rate, load_cpu=0, replicas=1)
-        return Cost(
-            busiest_us=max(used_s) / done * 1e6,
-            all_us=sum(used_s) / done * 1e6,
-            messages=counts.messages_per_op,
-            flushes=counts.flushes_per_s / rate,
-            shards=len(layout.shards_of(self._client, LOADS[load].table)),
-            errors=sum(sum(outcome.errors.values()) for outcome in outcomes),
+    def _warm_up(self, cell: Cell) -> None:
+        """Fill the caches of the processes. Those of TPC-C also learn what each transaction reads."""
+        rig = self._rigs[cell.nodes]
+        with rig.sending(cell.load, rig.warm(self._task(cell.load, rig), cell.callers_of // NODES_PER_PROCESS)):
+            time.sleep(cell.callers_of / NODES_PER_PROCESS if LOADS[cell.load].group == "tpcc" else 0.05)
+
+    def _measure_rest(self) -> None:
+        """Keep the lowest use of the median node, because background work can follow the last writes."""
+        for rig in self._rigs.values():
+            rig.control.set(share=1)
+        for _ in range(_REST_SAMPLES):
+            before, began = {nodes: rig.cpu_s() for nodes, rig in self._rigs.items()}, time.monotonic()
+            time.sleep(_REST_S)
+            for nodes, rig in self._rigs.items():
+                cores = median(map(sub, rig.cpu_s(), before[nodes])) / (time.monotonic() - began)
+                self._cores_at_rest[nodes] = min(cores, self._cores_at_rest.get(nodes, cores))
+        for rig in self._rigs.values():
+            rig.control.set()
+        print("  cores of a node at rest:", *[f"{cores:.4f}" for cores in self._cores_at_rest.values()], flush=True)
+
+    def _turn(self, cell: Cell, seconds: float) -> Turn:
+        """Send the load while each node has its share of a core, beyond what it uses at rest."""
+        rig, at_rest, slower = self._rigs[cell.nodes], self._cores_at_rest[cell.nodes], self._slower
+        workers = rig.warm(self._task(cell.load, rig), cell.callers_of // NODES_PER_PROCESS)
+        first = sample(rig.client)
+        rig.control.set(share=1 / slower + at_rest)
+        before, left_s, began = rig.cpu_s(), cpu_s_of(*self._spinners), time.monotonic()
+        with rig.sending(cell.load, workers) as results:
+            time.sleep(seconds)
+        after, left_s, took = rig.cpu_s(), cpu_s_of(*self._spinners) - left_s, time.monotonic() - began
+        rig.control.set()
+        last, done = sample(rig.client), sum(result.count("done", "rolled back") for result in results)
+        used = [((end - start) / took - at_rest) * slower for start, end in zip(before, after, strict=True)]
+        turn = Turn(
+            per_s=done / took * slower / max(*used, 1),  # a node still owes the sleep for its last batch
+            busiest=max(used),
+            mean=mean(used),
+            machine=1 - left_s / took / len(self._spinners),
+            client=max(result.cpu_s for result in results) / took,
+            messages=usage(first, last, done / (last.at - first.at), load_cpu=0, replicas=1).messages_per_op,
         )
+        print(f"  {cell}: {turn}", flush=True)
+        return turn
 
-    def _use_at_rest(self) -> dict[str, float]:
-        before = self._cpu_s()
-        time.sleep(1)
-        return {node: used - before[node] for node, used in self._cpu_s().items()}
-
-    def _cpu_s(self) -> dict[str, float]:
-        return {node: cpu_s_of(self._cluster.pid(node)) for node in self._nodes}
-
-    def _pin(self) -> None:
-        for name in self._cluster.running():
-            for thread in map(int, os.listdir(f"/proc/{self._cluster.pid(name)}/task")):
-                with suppress(ProcessLookupError):
-                    os.sched_setaffinity(thread, {max(os.sched_getaffinity(0))})
-                    os.sched_setscheduler(thread, os.SCHED_BATCH, os.sched_param(0))
-
-
-def _run(workers: list[Worker], seconds: float) -> list[Outcome]:
-    begin_together(workers, 0, seconds)
-    outcomes = [worker.receive(Outcome) for worker in workers]
-    for worker in workers:
-        worker.receive(str)  # it is ready for the next run
-    return outcomes
+    def _check(self, rig: Rig, loads: list[str]) -> None:
+        for load in sorted({self._placed_by, *loads} & rig.outcomes.keys()):
+            outcomes, where = rig.outcomes.pop(load), f"{load} on {len(rig.nodes)} nodes"
+            if failed := sum(count for (_, outcome), count in outcomes.items() if outcome in ("failed", "unknown")):
+                self.failures.append(f"{where}: {failed} operations have failed")
+            if LOADS[load].group == "tpcc":
+                broken = asyncio.run(warehouses.broken_invariants(self._task(load, rig), outcomes))
+                self.failures += [f"{where}: the invariant '{name}' is broken" for name in broken]
+                print(f"  {where}: {len(broken)} invariants are broken", flush=True)

@@ -38,7 +38,8 @@ def restocked(quantity: int, sold: int) -> int:
 class Data:
     """The data of a run. `shrink`, from 1 to 10, divides the numbers of accounts, items and customers."""
 
-    def __init__(self, shrink: int) -> None:
+    def __init__(self, shrink: int, warehouses: int = WAREHOUSES) -> None:
+        self.warehouses = warehouses
         self.accounts = 20_000 // shrink
         self.items = ITEMS // shrink
         self.customers = 300 // shrink  # of each district
@@ -57,13 +58,13 @@ class Data:
         rng, tables = Random(1), defaultdict[str, list[Row]](list)
         for item in range(self.items):
             tables["item"].append({"_id": item, "price": rng.randint(100, 10_000), "data": _text(rng, 60)})
-        for warehouse in range(WAREHOUSES):
+        for warehouse in range(self.warehouses):
             tables["warehouse"].append({"_id": warehouse, "tax": 7, "ytd": 0, "address": _text(rng, 70)})
             for item in range(self.items):
                 stock: Row = {"_id": warehouse * ITEMS + item, "quantity": rng.randint(10, 100)}
                 tables["stock"].append(stock | {"ytd": 0, "sales": 0, "data": _text(rng, 280)})
         tables["history"].append({"customer": 0, "district": 0, "amount": 0, "data": ""})
-        for district in range(10 * WAREHOUSES):
+        for district in range(10 * self.warehouses):
             address = _text(rng, 70)
             tables["district"].append({"_id": district, "tax": 5, "ytd": 0, "next": self.customers, "address": address})
             for number in range(self.customers):
@@ -91,12 +92,12 @@ class Data:
             account, teller, branch = map(rng.randrange, (self.accounts, 10 * branches, branches))
             return "tpcb", (account, teller, branch, rng.randint(-5_000, 5_000))
         name = rng.choices([*MIX], [*MIX.values()])[0] if load == "mix" else load
-        district = rng.randrange(10 * WAREHOUSES)
+        district = rng.randrange(10 * self.warehouses)
         warehouse = district // 10
         if name == "new_order":
             return name, (district, self._customer_id(district, rng), self._wanted(warehouse, rng))
         if name == "payment":
-            home = 10 * _other(warehouse) + rng.randrange(10) if rng.random() < 0.15 else district
+            home = 10 * self._other(warehouse) + rng.randrange(10) if rng.random() < 0.15 else district
             return name, (district, home, self._name_or_id(home, rng), rng.randint(100, 500_000))
         if name == "order_status":
             return name, (district, self._name_or_id(district, rng))
@@ -107,11 +108,14 @@ class Data:
     def _wanted(self, warehouse: int, rng: Random) -> Wanted:
         wanted = []
         for item in {_skewed(rng, 1023, self.items) for _ in range(rng.randint(5, 15))}:
-            supplier = _other(warehouse) if rng.random() < 0.01 else warehouse
+            supplier = self._other(warehouse) if rng.random() < 0.01 else warehouse
             wanted.append((item, supplier * ITEMS + item, rng.randint(1, 10)))
         if rng.random() < 0.01:
             wanted.append((ITEMS, 0, 1))  # an unknown item
         return wanted
+
+    def _other(self, warehouse: int) -> int:
+        return (warehouse + 1) % self.warehouses
 
     def _customer_id(self, district: int, rng: Random) -> int:
         return district * self.customers + _skewed(rng, 127, self.customers)
@@ -128,7 +132,3 @@ def _text(rng: Random, size: int) -> str:
 
 def _skewed(rng: Random, mask: int, count: int) -> int:
     return (rng.randint(0, mask) | rng.randrange(count)) % count
-
-
-def _other(warehouse: int) -> int:
-    return (warehouse + 1) % WAREHOUSES

@@ -29,6 +29,7 @@ SMALL = {
     "large_value": ("--mib 8", r"\d ms\b"),
     "life": ("DIRECTORY --rows 20000 --scale 0.05", ""),
     "many_collections": ("--collections 100", "growth"),
+    "many_tenants": ("rest memory --tenants 100 --after 0 --seconds 1", " over "),
     "migration": ("--documents 5000", ""),
     "million_documents": ("mongod . --documents 2500 --baseline 1250", " over "),
     "mongodb_import": ("mongod --documents 20000", ""),
@@ -39,6 +40,7 @@ SMALL = {
     "rolling_upgrade": ("--mb 20 --missed-mb 2", ""),
     "shop": ("DIRECTORY --rounds 5 --round-s 4 --orders 40", "growth"),
     "tenant_expiry": ("--tenants 50 --idle 2", "growth"),
+    "tenant_spread": ("--nodes 6 --haste 8", "busiest|last change"),
     "ttl_keys": ("--keys 20000", "rate of writes|memory|before their expiry"),
 }
 

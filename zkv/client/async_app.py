@@ -23,7 +23,7 @@ from zkv.client.tasks.definitions import AppTasks, Hook
 from zkv.client.tasks.handles import AsyncJobHandle
 from zkv.client.tasks.selection import AsyncJobSelection, paused_queues, set_paused
 from zkv.client.tenant_directory import AsyncTenants
-from zkv.client.tenants.context import TenantBlock, TenantName, is_per_tenant
+from zkv.client.tenants.context import TenantBlock, TenantName, in_tenants_of_call, is_per_tenant
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.codecs import AnyCodec, Codec
 from zkv.core.client.durations import Duration
@@ -230,6 +230,7 @@ class AsyncApp:
 
         return decorate
 
+    @in_tenants_of_call
     async def transact(
         self, run: Callable[[AsyncTransaction], Awaitable[T]], *, timeout_s: Duration | None = None
     ) -> T:

@@ -21,6 +21,7 @@ from zkv.client.documents import (
 )
 from zkv.client.runners import AsyncAsk, run_async, submit
 from zkv.client.shared_methods import twin_of
+from zkv.client.tenants.context import in_tenants_of_call
 from zkv.client.transaction import require_no_generator
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
@@ -127,6 +128,7 @@ class AsyncDatabase:
     def within(self, txn: AsyncTransaction) -> "AsyncDatabase":
         return AsyncDatabase(_within(self._scope, txn), self.name)
 
+    @in_tenants_of_call
     async def transact(self, change: "Callable[[AsyncDatabase], Awaitable[T]]", *, timeout_s: Duration = 5.0) -> T:
         self._scope.require_no_transaction()
         require_no_generator(change)

@@ -15,6 +15,7 @@ from zkv.core.client.steps import Steps
 from zkv.core.client.tasks.jobs import TaskJobs
 from zkv.core.client.tasks.of_tenants.producers import TenantJobs
 from zkv.core.client.tasks.stored_job import JobStatus, StoredJob
+from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import Conflict, InvalidRequest, JobFailed, ResultGone, Timeout
 
@@ -26,14 +27,20 @@ class _Handle(ABC, Generic[R_co]):
     """The base of JobHandle and AsyncJobHandle, with all that sends no request.
 
     `job_id` can be an id of the caller's choice. All calls belong to the `transaction` until that has ended. The handle
-    keeps the tenant in which it was made.
+    keeps the `tenant`, or else the one in which it was made.
     """
 
     def __init__(
-        self, task: TaskDefinition, job_id: str, *, is_new: bool = False, transaction: TransactionBuffer | None = None
+        self,
+        task: TaskDefinition,
+        job_id: str,
+        transaction: TransactionBuffer | None = None,
+        tenant: Tenant | None = None,
+        *,
+        is_new: bool = False,
     ) -> None:
         self._task = task
-        self._tenant = task.tenant()
+        self._tenant = tenant or task.tenant()
         self._id = task.options.job_id(job_id)
         self._is_new = is_new
         self._transaction = transaction

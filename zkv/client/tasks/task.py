@@ -13,12 +13,14 @@ from zkv.client.tasks import tracing
 from zkv.client.tasks.definitions import TaskDefinition
 from zkv.client.tasks.handles import AsyncJobHandle, JobHandle
 from zkv.client.tasks.signature import Call
+from zkv.client.tenants.context import in_tenants_of_call
 from zkv.client.transaction import Transaction
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.steps import Steps
 from zkv.core.client.tasks.jobs import Enqueued
 from zkv.core.client.tasks.of_tenants.producers import TenantJobs
+from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import InvalidRequest
 
@@ -33,6 +35,7 @@ class _Choices(NamedTuple):
     at_ms: int | None = None
     delay_s: float = 0
     txn: Transaction | AsyncTransaction | None = None
+    tenant: Tenant | None = None
 
     @property
     def buffer(self) -> TransactionBuffer | None:
@@ -91,7 +94,7 @@ class TaskAttributes(Generic[P, R_co]):
 
         The handles of `enqueue` and `job` belong to it until it ends. In an AsyncTransaction, calls are awaited.
         """
-        app, choices = self._definition.app, self._choices._replace(txn=txn)
+        app, choices = self._definition.app, self._choices._replace(txn=txn, tenant=self._definition.tenant())
         if isinstance(txn, Transaction):
             txn._admit(app.blocking().ask)
             return Task(self._definition, choices)
@@ -104,7 +107,7 @@ class TaskAttributes(Generic[P, R_co]):
         self, args: tuple[Any, ...], kwargs: dict[str, Any], connection: AppConnection | AsyncAppConnection
     ) -> Steps[Enqueued]:
         task, choices, call = self._definition, self._choices, Call(args, kwargs, tracing.current_headers())
-        tenant = task.tenant()
+        tenant = choices.tenant or task.tenant()
         jobs = task.jobs if tenant is None else TenantJobs(task.jobs, tenant, connection.known_tenants)
         return jobs.enqueue(
             task.signature.encode(call),
@@ -127,11 +130,11 @@ class Task(TaskAttributes[P, R_co]):
         connection = self._definition.app.blocking()
         steps = self._enqueue(args, kwargs, connection)
         job = run(connection.started().ask, steps)
-        return JobHandle(self._definition, job.id, is_new=job.is_new, transaction=self._choices.buffer)
+        return JobHandle(self._definition, job.id, self._choices.buffer, self._choices.tenant, is_new=job.is_new)
 
     def job(self, id: str) -> JobHandle[R_co]:
         """Return the handle of a job, by its own id or by the one that was given to `using`. This sends no request."""
-        return JobHandle(self._definition, id, transaction=self._choices.buffer)
+        return JobHandle(self._definition, id, self._choices.buffer, self._choices.tenant)
 
 
 def _unawaited(task: TaskAttributes[..., Any], *_: object) -> list[str] | None:
@@ -143,12 +146,13 @@ class AsyncTask(TaskAttributes[P, R_co]):
     """`Task` for callers that await. Its function need not be a coroutine."""
 
     @awaited_before_commit("task", _unawaited)
+    @in_tenants_of_call
     async def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncJobHandle[R_co]:
         connection = self._definition.app.aio()
         steps = self._enqueue(args, kwargs, connection)
         client = await connection.started()
         job = await run_async(client.ask, steps)
-        return AsyncJobHandle(self._definition, job.id, is_new=job.is_new, transaction=self._choices.buffer)
+        return AsyncJobHandle(self._definition, job.id, self._choices.buffer, self._choices.tenant, is_new=job.is_new)
 
     def job(self, id: str) -> AsyncJobHandle[R_co]:
-        return AsyncJobHandle(self._definition, id, transaction=self._choices.buffer)
+        return AsyncJobHandle(self._definition, id, self._choices.buffer, self._choices.tenant)

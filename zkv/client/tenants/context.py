@@ -9,16 +9,18 @@ generator or to its consumer, and gets an error.
 
 import sys
 import threading
-from collections.abc import Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from contextvars import ContextVar
+from functools import wraps
 from types import FrameType
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 from uuid import UUID
 
 from zkv import limits
 from zkv.client import guards
 from zkv.client.tenants.frames import frames_of_task, is_for_thread_pool, owning_generator
+from zkv.client.unawaited_writes import mark_as_async
 from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.formats import tenants
 from zkv.errors import InvalidRequest
@@ -26,6 +28,7 @@ from zkv.errors import InvalidRequest
 if TYPE_CHECKING:  # bson is loaded at the first use
     from bson import ObjectId
 
+F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 TenantName: TypeAlias = "str | int | UUID | ObjectId"
 ENTRIES: Final = ContextVar[tuple["_Entry", ...]]("zkv.tenants", default=())  # the innermost is the last
 _probe: Final = ContextVar[object]("zkv.tenants.probe")
@@ -83,6 +86,32 @@ def tenant_if_set(app: str) -> Tenant | None:
 def only(tenant: Tenant | None) -> AbstractContextManager[None]:
     """Return a block with this tenant or with none, which also hides the tenants of other apps."""
     return Using(_ALL_APPS, tenant) if tenant is not None or ENTRIES.get() or _of_generators else _NO_BLOCK
+
+
+def in_tenants_of_call(method: F) -> F:
+    """Decorate an async method: if it is called in blocks, it runs in their tenants, wherever it is awaited."""
+
+    @wraps(method)
+    async def run(of_call: set[Tenant], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        with ExitStack() as blocks:
+            if _all_current() != of_call:
+                blocks.enter_context(only(None))
+                for tenant in of_call:
+                    blocks.enter_context(Using(tenant.app, tenant))
+            return await method(*args, **kwargs)
+
+    @wraps(method)
+    def begin(*args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
+        return run(_all_current(), args, kwargs) if ENTRIES.get() or _running() else method(*args, **kwargs)
+
+    mark_as_async(begin)
+    return cast(F, begin)
+
+
+def _all_current() -> set[Tenant]:
+    """Return the tenants of the running code in all apps."""
+    apps = {entry.tenant.app for entry in (*ENTRIES.get(), *_running()) if entry.tenant is not None}
+    return {tenant for tenant in map(tenant_if_set, apps) if tenant is not None}
 
 
 class _Entry:

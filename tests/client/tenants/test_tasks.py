@@ -1,7 +1,7 @@
 """`@app.task(per_tenant=True)` as an app uses it."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
@@ -103,3 +103,25 @@ def test_asyncio(app: zkv.App) -> None:
         await aio.client.close()
 
     asyncio.run(main())
+
+
+def test_a_task_of_an_uncertain_tenant_does_not_select_the_jobs_of_all(app: zkv.App) -> None:
+    @app.task(per_tenant=True)
+    def send() -> None: ...
+
+    async def select() -> int:
+        with pytest.raises(zkv.InvalidRequest, match="a block in a generator"):
+            app.jobs()
+        with app.tenant(None):
+            return len(list(app.jobs()))
+
+    async def stream() -> AsyncIterator[int]:
+        with app.tenant("a"):
+            yield await asyncio.create_task(select())
+
+    async def main() -> list[int]:
+        return [count async for count in stream()]
+
+    with app.tenant("b"):
+        send.enqueue()
+    assert asyncio.run(main()) == [1]

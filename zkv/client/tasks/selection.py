@@ -7,7 +7,7 @@ from zkv.client.queues import wall_ms
 from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.definitions import AppTasks
-from zkv.client.tenants.context import tenant_if_set
+from zkv.client.tenants.context import tenant_or_all
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.steps import Steps
@@ -33,7 +33,7 @@ class _Selection:
         self._chosen = JobFilter(task, state)
         self._chosen.states()
         self._queue = queue
-        self._tenant = tenant_if_set(app.name)
+        self._tenant = tenant_or_all(app.name)
 
     def _queues(self) -> Steps[list[TaskRows]]:
         """Return the queues to read. In a tenant, this also narrows the filter, and raises NoSuchTenant."""

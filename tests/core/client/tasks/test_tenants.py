@@ -18,6 +18,7 @@ from zkv.core.client.tasks.listing import JobFilter, list_jobs
 from zkv.core.client.tasks.options import TaskOptions, task_options
 from zkv.core.client.tenants.tenant import KnownTenants, Tenant
 from zkv.core.formats import apps, tasks, tenants
+from zkv.core.formats.queues import RECORD_BYTES
 from zkv.errors import LeaseLost, NoSuchTenant
 
 MAIL = task_options("mail", per_tenant=True)
@@ -143,6 +144,19 @@ def test_a_copy_keeps_its_jobs_and_runs_them_after_its_release(site: TaskSite) -
     ids = [tasks.without_tenant(job.record.id) for _, job in site.runs]
     assert [one for one in ids if one in serial] == serial
     assert [one for one in ids if one not in serial] == [*ready, delayed]
+
+
+def test_a_dead_letter_of_full_size_outlasts_copies_under_longer_names(site: TaskSite) -> None:
+    name, tenant_id, dispatcher = "a", create(site, "a"), site.dispatcher(MAIL)
+    (dead,) = enqueue(site, name, MAIL)
+    dispatcher.finish(site.claim(dispatcher)[0], Ending(Way.DEAD, "the error", "a line\n" * 2_000))
+    site.do(dispatcher.exchange(0))
+    for new_name in ("b" * 100, "c" * 200):
+        saved = [(key, value, 0) for key, value in queue_rows(site, name) if tenant_jobs.owner_of(key) == tenant_id]
+        name, tenant_id = new_name, create(site, new_name)
+        site.do(tenant_jobs.write_copies(site.name, name, tenant_id, saved, site.around()))
+        assert listed(site, name, tenant_id) == [(name, "dead", dead)]
+    assert max(len(key + value) for key, value in queue_rows(site, name)) <= RECORD_BYTES
 
 
 @pytest.mark.parametrize("backlog", [250, pytest.param(5_000, marks=pytest.mark.slow)])

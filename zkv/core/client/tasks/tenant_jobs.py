@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
+from zkv.core.client.queues.held_job import dead_letter
 from zkv.core.client.queues.rows import Record, Span, name_of
 from zkv.core.client.queues.settings import Surroundings
 from zkv.core.client.queues.task_rows import FRONT, TaskRows
@@ -38,7 +39,6 @@ _OWNER: Final = re.compile(  # the other keys end with an ID or a SUBQUEUE
 _COPIED_PLACE: Final = FRONT + b"~"  # behind the jobs that return to the front, and before all new ones
 _PAGE_ROWS: Final = 400  # a dated job needs two deletions
 _COPIES_AT_A_TIME: Final = 100
-_LAYOUT: Final = queues.QueueLayout()
 
 
 def owner_of(key: bytes) -> str:
@@ -113,13 +113,13 @@ def _copy(
         key = rows.key(kind, tenant_id) + own[tenants.ID_DIGITS :]
         value = tenant_id.encode() + value[tenants.ID_DIGITS :] if kind == tasks.CRON_JOB else ops.value_bytes(value)
         return [PutWithTtl(key, value, ttl_ms) if ttl_ms else Put(key, value)]
-    if not _LAYOUT.is_record(key, value):
+    if kind not in (*_RECORDS, queues.TIMED) or not value:  # an empty row of TIMED is the timer of a rate
         return []
     old = rows.record((key, 0, value))
     subqueue = old.subqueue and tenant_id + tasks.without_tenant(old.subqueue)
     record = replace(old, id=tenant_id + tasks.without_tenant(old.id), subqueue=subqueue, tenant=name)
-    if kind == queues.DEAD:
-        return [Put(rows.dead_key(record.id), record.encode())]
+    if kind == queues.DEAD:  # longer names leave less room for the traceback
+        return [dead_letter(rows, record, record.note, record.time_ms, record.traceback)]
     if kind == queues.HELD:
         return rows.to_front(replace(record.uncharged(), worker="", time_ms=0, is_counted=False))
     if kind == queues.TIMED:

@@ -9,13 +9,15 @@ import pytest
 from tests.documents.store.stepping import Running, at_each_step, expire_leases
 from tests.documents.store.tenant_shop import APP, INVOICES, TenantShop, invoices_of
 from zkv.core.client.tenants.tenant import Tenant
-from zkv.core.formats import tenants, upkeep
+from zkv.core.formats import apps, tenants, upkeep
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import CATALOGUE_GARBAGE
-from zkv.documents.store.operations import tenant_drops
+from zkv.documents.store.operations import tenant_drops, ttl_indexes
 from zkv.documents.store.operations.tenant_upkeep import expire_due
 from zkv.documents.store.operations.upkeep_duties import without_upkeep
+from zkv.documents.text import languages
+from zkv.errors import Unavailable
 
 PARTITION = tenants.partition_of(APP, "acme")
 SHARED = Namespace(APP, "sessions")
@@ -146,6 +148,43 @@ def test_a_large_backlog_leaves_a_turn_to_the_next_tenant(monkeypatch: pytest.Mo
     assert [one["_id"] for one in shop.all(shop.client)] == ["c"]
     assert not shop.run(expire_due(shop.client._state, [PARTITION]))
     assert shop.all(shop.client) == []
+
+
+def test_a_tenant_whose_expiry_fails_does_not_slow_a_backlog(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "EXPIRY_TURN_ROWS", 2)
+    shop, broken, usual = Kept(INVOICES), invoices_of("broken"), ttl_indexes.expire
+    shop.create("broken")
+    shop.run(shop.client.create_indexes(broken, [TTL]))
+    shop.add(broken, a=-60)
+    shop.add(a=-60, b=-50, c=-40)
+
+    def expire(state: Any, collection: Any, most: int) -> Any:
+        if collection.namespace == broken:
+            raise Unavailable("its shard has no leader")
+        return usual(state, collection, most)
+
+    monkeypatch.setattr(ttl_indexes, "expire", expire)
+    partitions = [tenants.partition_of(APP, "broken"), PARTITION]
+    assert shop.run(expire_due(shop.client._state, partitions))
+    with pytest.raises(Unavailable):
+        shop.run(expire_due(shop.client._state, partitions))
+    assert shop.all(shop.client) == []
+
+
+@pytest.mark.parametrize("is_later", [False, True], ids=["before the gateway", "after its first round"])
+def test_a_gateway_rebuilds_outdated_indexes_beside_a_worker(monkeypatch: pytest.MonkeyPatch, is_later: bool) -> None:
+    shop = Kept()
+    gateway = shop.new_client().upkeep()
+    shop.run(shop.worker.round())
+    if is_later:
+        shop.run(gateway.round())
+    with monkeypatch.context() as older:
+        older.setattr(languages, "stemmers_version", lambda: "1.0.0")
+        shop.run(shop.client.create_indexes(INVOICES, [{"key": {"note": "text"}, "name": "note"}]))
+    shop.run(shop.worker.round())
+    for _ in range(apps.PARTITIONS if is_later else 1):
+        shop.run(gateway.round())
+    assert shop.run(shop.new_client().insert(INVOICES, [{"note": "paid"}])) == {"n": 1}
 
 
 def test_one_process_at_a_time_keeps_an_app() -> None:

@@ -59,7 +59,11 @@ def expire_due(state: StoreState, partitions: Sequence[str]) -> Steps[bool]:
         return (yield from requests.written(following)).failed is None
 
     end_of = partial(upkeep.expiry_bound, due_ms=state.environment().now_ms)
-    yield from _sweep(partitions, upkeep.EXPIRY, end_of, visit)
+    try:
+        yield from _sweep(partitions, upkeep.EXPIRY, end_of, visit)
+    except ZkvError:
+        if not has_more:  # otherwise the next turn follows at once, and meets the error again
+            raise
     return has_more
 
 

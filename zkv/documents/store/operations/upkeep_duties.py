@@ -1,10 +1,11 @@
 """The background work of a MongoDB gateway for all databases, or of a worker for its app.
 
-One process at a time holds the lease of an app. Only that one serves the app's tenants, and a worker without it does
-nothing. The lease only saves work: each step has conditions of its own. The collections outside of tenants have no
-records of due work, so a round checks a limited number of them in turn.
+One process at a time holds the lease of an app. Only that one serves the records of the app's tenants, and a worker
+without it does nothing. The lease only saves work: each step has conditions of its own. The collections outside of
+tenants have no records of due work, so a round checks a limited number of them in turn.
 """
 
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -47,7 +48,8 @@ class Upkeep:
         self._leases: dict[str, Lease] = {}
         self._is_on_duty = app is None
         self._partitions: list[str] = []  # of the apps that have tenants, and whose leases this process has
-        self._renewed: set[str] = set()  # partitions
+        self._with_tenants: list[str] = []
+        self._renewals = Counter[str]()  # the rounds of `_renew` for each app
         names = CATALOGUE_NAMES if app is None else name_key(app, "")
         schedule = ExpirySchedule(names)
         builds, outputs = Rotation(limits.TIDIED_COLLECTIONS, names), Rotation(limits.TIDIED_COLLECTIONS, names)
@@ -63,6 +65,8 @@ class Upkeep:
             *[Duty("delete expired documents of tenants", partial(self._expire, n)) for n in range(_EXPIRY_LANES)],
             Duty("clean up in tenants", self._finish_work),
         ]
+        if app is None:
+            self.duties.append(Duty("rebuild an index of a tenant", self._renew))
 
     def round(self) -> Steps[None]:
         """Run each duty once, in their order."""
@@ -74,7 +78,7 @@ class Upkeep:
             yield from lease.release()
 
     def _hold_leases(self) -> Steps[None]:
-        with_tenants = yield from apps_with_tenants(self._app)
+        with_tenants = self._with_tenants = yield from apps_with_tenants(self._app)
         held: list[str] = []
         try:
             yield from each([self._hold(app, held) for app in (with_tenants if self._app is None else [self._app])])
@@ -100,18 +104,26 @@ class Upkeep:
         return bool(own) and (yield from tenant_upkeep.expire_due(self._state, own))
 
     def _finish_work(self) -> Steps[None]:
-        """A gateway also looks once at the indexes of each partition, since it can have brought a newer library."""
-        is_gateway, partitions = self._app is None, self._partitions
-        unseen = [one for one in partitions if is_gateway and one not in self._renewed]
-        work = tenant_upkeep.finish_work(self._state, partitions, renews=is_gateway)
-        yield from each([work, *map(self._renew, unseen)])
+        yield from tenant_upkeep.finish_work(self._state, self._partitions, renews=self._app is None)
 
-    def _renew(self, partition: str) -> Steps[None]:
+    def _renew(self) -> Steps[None]:
+        """Rebuild the indexes that an older library has built. No record announces these, and no worker does that.
+
+        A new gateway looks at all partitions of an app, and then at one in each round, because a restore or an older
+        client can add such an index later.
+        """
+        chosen: list[str] = []
+        for app in self._with_tenants:
+            partitions, turn = apps.partitions(app), self._renewals[app]
+            chosen += [partitions[turn % apps.PARTITIONS]] if turn else partitions
+            self._renewals[app] += 1
+        yield from each([*map(self._renew_in, chosen)])
+
+    def _renew_in(self, partition: str) -> Steps[None]:
         rotation = Rotation(limits.READ_ROWS, tenants.catalogue_prefix(partition) + b"n")
-        while partition not in self._renewed:
+        yield from housekeeping.finish_builds(self._state, rotation)
+        while not rotation.is_at_start:
             yield from housekeeping.finish_builds(self._state, rotation)
-            if rotation.is_at_start:
-                self._renewed.add(partition)
 
 
 def apps_with_tenants(app: str | None = None) -> Steps[list[str]]:

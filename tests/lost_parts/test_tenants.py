@@ -1,15 +1,18 @@
 """After a loss, no document of a tenant is destroyed, shown to another tenant, or brought back after a drop."""
 
+from datetime import datetime
 from itertools import count
 
 import bson
 import pytest
 
+from tests.documents.store.stepping import Running
 from tests.documents.store.tenant_shop import APP, INVOICES, TenantShop, invoices_of
 from tests.lost_parts.ranges import table_named
 from zkv.core.formats import tenants, upkeep
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.layout import keys as k
+from zkv.documents.store.operations.tenant_upkeep import expire_due
 from zkv.lost_parts.definitions import LOST_AND_FOUND
 from zkv.lost_parts.losses import Loss, has_key
 from zkv.lost_parts.tables import repair_table
@@ -87,3 +90,20 @@ def test_lost_catalogue_brings_no_dropped_tenant_back_and_stops_no_upkeep(shop: 
     assert (content(shop, LOST_AND_FOUND), ROW in shop.memory.rows) == ({}, False)
     assert upkeep.app_key(APP) in shop.memory.rows
     assert sum(key.startswith(upkeep.prefix(PARTITION, upkeep.EXPIRY)) for key in shop.memory.keys) == 1
+
+
+def test_duplicate_stays_in_its_tenant(shop: TenantShop) -> None:
+    losses, second = lose(shop, id_of_invoices(shop) + k.SLASH + k.UNIQUE_ENTRY), {"_id": 2, "tenant": "acme"}
+    shop.run(shop.client.insert(INVOICES, [second]))
+    repair(shop, losses)
+    expected = {"invoices": [second], f"lost+found.{id_of_invoices(shop)[-16:].decode()}.duplicates1": OWN}
+    assert (content(shop, INVOICES.database), content(shop, LOST_AND_FOUND)) == (expected, {})
+
+
+def test_document_expires_whose_entry_returns_after_a_round_of_upkeep(shop: TenantShop) -> None:
+    shop.run(shop.client.insert(INVOICES, [{"_id": 2, "at": datetime(1970, 1, 1)}]))
+    losses = lose(shop, id_of_invoices(shop) + k.SLASH + k.ENTRY)
+    repairing = Running(shop, repair_table(table_named(k.TABLE), losses, shop.environment, lambda _: None))
+    while not repairing.advance(1).is_done:
+        shop.run(expire_due(shop.client._state, [PARTITION]))
+    assert content(shop, INVOICES.database) == {"invoices": OWN}

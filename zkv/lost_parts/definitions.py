@@ -48,6 +48,13 @@ def span_of(collection_id: bytes) -> tuple[bytes, bytes]:
     return collection_id, after_prefix(collection_id)
 
 
+def lost_name(collection_id: bytes, tenant_database: str | None) -> Namespace:
+    """The name for what is found of a collection. In its tenant's database, it ends with the tenant's drop."""
+    if tenant_database is None:
+        return Namespace(LOST_AND_FOUND, collection_id.decode())
+    return Namespace(tenant_database, f"{LOST_AND_FOUND}.{collection_id.decode().rpartition('.')[2]}")
+
+
 def repair_definitions(losses: Sequence[Loss], partitions: Sequence[str], report: Report) -> Steps[list[Collection]]:
     """Repair names and index rows, and return the collections whose other rows may not fit each other.
 
@@ -151,9 +158,7 @@ class _Definition:
         return operations
 
     def _unnamed(self, key: bytes, owner: Owner | None) -> Collection:
-        name = Namespace(LOST_AND_FOUND, self._id.decode())
-        if owner is not None:
-            name = Namespace(owner.database, f"{LOST_AND_FOUND}.{name.collection.rpartition('.')[2]}")
+        name = lost_name(self._id, None if owner is None else owner.database)
         prefixes = bucket_prefixes(self._id, is_sharded=k.bucket_prefix_of(key) != self._id + k.SLASH)
         return Collection(name, self._id, self._id[-k.COLLECTION_ID_BYTES :], {}, prefixes)
 

@@ -1,7 +1,8 @@
 """Makes the index entries and the counts of one collection fit its documents.
 
 Each write requires the versions of its document and of the index row, as an index build does. While a unique entry was
-missing, a second document can have taken its values. The document without the entry then moves to LOST_AND_FOUND.
+missing, a second document can have taken its values. The document without the entry then moves to LOST_AND_FOUND,
+or to such a collection in its tenant.
 """
 
 from collections.abc import Callable, Sequence
@@ -12,6 +13,8 @@ from typing import Final
 from zkv.core.client.read_views.ranges import first_bytes, live_pages, take_snapshot
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps
+from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.formats import tenants
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf
 from zkv.core.shard.key_layout import Row
@@ -19,6 +22,7 @@ from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.environment import Environment
 from zkv.documents.scalars.types import shown
 from zkv.documents.store.capped.options import cap_of
+from zkv.documents.store.catalogue import due_records
 from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue, check, index_rows, name_rows
 from zkv.documents.store.changes.copies import copy_rows
@@ -38,7 +42,7 @@ from zkv.documents.store.writing.unique_keys import owner_of, put_entry
 from zkv.documents.values.keys import decoded_key
 from zkv.errors import NoSuchTenant, NotPossible
 from zkv.lost_parts.capped import repair_order
-from zkv.lost_parts.definitions import LOST_AND_FOUND, span_of
+from zkv.lost_parts.definitions import lost_name, span_of
 from zkv.lost_parts.losses import Loss, Report, attempts, has_key
 
 _Check = Callable[[Sequence[ScanRow]], Steps[list[bytes]]]  # repairs rows, and returns the keys to check again
@@ -193,13 +197,14 @@ class CollectionRepair:
             else:
                 needed[key, version, value] = self._entries(key, content, ready)
         stored = yield from _read([entry for puts in needed.values() for entry in puts])
+        records = due_records.of_restored(self._collection)  # the upkeep can have found the TTL index empty
         for (key, version, value), puts in needed.items():
             taken = [(one, *stored[one]) for one in puts if one in stored and stored[one].value != puts[one].value]
             missing = [put for entry, put in puts.items() if entry not in stored]
             if taken:
                 yield from self._resolve_duplicate((key, version, value), taken[0])
                 again.append(key)
-            elif not missing or (yield from self._write(key, version, missing)):
+            elif not missing or (yield from self._write(key, version, [*missing, *records])):
                 self._added += len(missing)
             else:
                 again.append(key)
@@ -242,11 +247,15 @@ class CollectionRepair:
 
     def _keep_copy(self, encoded: bytes, content: bytes) -> Steps[Namespace]:
         """Store a document in the first collection of duplicates in which no other one has its `_id`."""
-        numbers = count(1)
+        collection, store, numbers = self._collection, self._store, count(1)
+        owner = tenants.tenant_of(collection.namespace.database)
+        if owner is not None:  # a newer tenant of this name must not get the document
+            store = store.in_tenant(Tenant(*owner, tenants.id_in(collection.id)))
+        lost = lost_name(collection.id, None if owner is None else collection.namespace.database)
         while True:
-            name = Namespace(LOST_AND_FOUND, f"{self._collection.id.decode()}.duplicates{next(numbers)}")
-            target = yield from self._catalogue.find_or_create(name)
-            reply = yield from self._store.insert(name, [content])
+            name = lost._replace(collection=f"{lost.collection}.duplicates{next(numbers)}")
+            target = yield from store._state.catalogue.find_or_create(name)
+            reply = yield from store.insert(name, [content])
             key = document_key(target, target.bucket(encoded), encoded)
             if (row := (yield from _read([key])).get(key)) is None:
                 raise NotPossible(f"{name} has not stored a duplicate: {reply}", advice="delete that document")

@@ -178,6 +178,37 @@ def test_the_cached_results_of_the_migrated_tenants_are_dropped(app):
     assert totals() == [3, 4]
 
 
+@pytest.mark.parametrize("is_shared", [True, False], ids=["from a shared result", "from the documents"])
+def test_no_tenant_keeps_a_result_from_a_later_tenants_old_documents(app, monkeypatch, is_shared):
+    monkeypatch.setattr(tenants, "TENANTS_AT_ONCE", 1)
+    fill(app, "b", 100)
+
+    def changes_in_b() -> int:
+        return stored(app, "b")[0][0][1]
+
+    source = app.memoize(ttl_s=300, name="shared")(changes_in_b) if is_shared else changes_in_b
+    own = app.memoize(ttl_s=300, name="own", per_tenant=True)(lambda: source())
+
+    def in_a(*_: object) -> int:
+        with app.tenant("a"):
+            return own()
+
+    release(app)
+    app.migrate(progress=lambda *numbers: numbers == ("$tenants", 1, 2) and in_a())
+    assert in_a() == 1
+
+
+def test_a_check_names_the_waiting_jobs_of_a_task_that_has_changed_its_mode(app):
+    old = app.client.app("billing")
+    old.task(name="send")(lambda: None).enqueue()
+    with app.tenant("a"):
+        old.task(name="remind", per_tenant=True)(lambda: None).enqueue()
+    app.task(name="send", per_tenant=True)(lambda: None)
+    app.task(name="remind")(lambda: None)
+    problems = app.migrate(check=True).problems
+    assert [(one.subject, one.tenants) for one in problems] == [("send", []), ("remind (per tenant)", ["a"])]
+
+
 def test_a_check_names_the_tenants_whose_waiting_jobs_no_longer_fit(app):
     old = app.client.app("billing")
     send, remind = (old.task(name=name, per_tenant=True)(lambda number: None) for name in ("send", "remind"))
@@ -218,7 +249,7 @@ def test_tenants_with_nothing_to_do_share_their_round_trips_and_write_nothing(ap
     requests = [one for step in steps for one in getattr(step, "requests", [step])]
     assert len(steps) <= 30
     assert len(requests) <= 64 + 20 + 20 * 6
-    assert [type(one).__name__ for one in requests].count("CommitRequest") == 2  # for the shared results
+    assert [type(one).__name__ for one in requests].count("CommitRequest") == 3  # for the shared results
 
 
 def test_asyncio_runs_the_functions_in_their_tenants_and_shared_ones_in_none(app):

@@ -6,7 +6,6 @@ attempt has no effect, and the collection is migrated as a shared one is. So a r
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 from zkv.client.migrations.collections import CollectionRun
@@ -72,6 +71,17 @@ class TenantsRun:
         if not self.names:
             raise tenant.missing()
 
+    def drop_results(self) -> Steps[None]:
+        """Drop the cached results of the covered tenants. They can be computed from the documents of any tenant."""
+        covered = [Tenant(self.app, name, id) for id, name in self.names.items()]
+        for start in range(0, len(covered), TENANTS_AT_ONCE):
+            some = covered[start : start + TENANTS_AT_ONCE]
+            errors = yield from concurrently([_without_pauses(_drop_results(one)) for one in some])
+            for tenant, first_error in zip(some, errors, strict=True):
+                if first_error is not None and (error := (yield from _drop_results(tenant))) is not None:
+                    finding = MigrationFinding("failed", self.app, "cached results are left", detail=error.what)
+                    add_tenant(self.report, tenant.name, MigrationReport(is_check=False, problems=[finding]))
+
     def _has_had_tenants(self) -> Steps[bool]:
         try:
             return (yield ops.get(upkeep.app_key(self.app), table=apps.TABLE)) is not None
@@ -106,7 +116,6 @@ class _TenantRun:
         self._whole = whole
         self._store = whole.store.in_tenant(tenant)
         self._left: list[Namespace] = []  # for `finish`
-        self._has_results = not self.report.is_check
         self._has_failed = False
 
     def begin(self) -> Steps[None]:
@@ -116,9 +125,6 @@ class _TenantRun:
                 namespace = Namespace(self.tenant.database, name)
                 if not (yield from self._migrate_at_once(namespace)):
                     self._left.append(namespace)
-            if self._has_results and not self._left:
-                with suppress(Conflict):
-                    yield from self._drop_results()
         except ZkvError as error:
             self._fail(error)
 
@@ -138,8 +144,6 @@ class _TenantRun:
                     runs.append(run := self._run_of(self._store, namespace, self.report))
                     yield from run.text_marks()
                     yield from run.documents(progress, prune=whole.prune)
-            if self._has_results:
-                yield from self._drop_results()
             for run in runs:
                 yield from run.indexes(prune=whole.prune)
                 yield from run.text_marks()
@@ -191,21 +195,25 @@ class _TenantRun:
         add_all(self.report, report)
         return True
 
-    def _drop_results(self) -> Steps[None]:
-        """A computation that has begun has a claim. So one empty page shows that none can store an old result."""
-        app, prefix = self.tenant.app, tenants.data_prefix(self.tenant.partition, self.tenant.id)
-        results = tenants.moved_to(prefix, app, apps.results_prefix(app))
-        request = Scan(apps.TABLE, prefix=results, limit=1, headers=True).next_request()
-        assert request is not None
-        page = yield from result_of(request)
-        if page.rows or page.position is not None:
-            yield from drop_results_of_tenant(prefix)
-        self._has_results = False
-
     def _fail(self, error: ZkvError) -> None:
         self._has_failed = True
         what = f"the migration has stopped with {type(error).__name__}"
         self.report.problems.append(MigrationFinding("failed", self.tenant.app, what, detail=error.what))
+
+
+def _drop_results(tenant: Tenant) -> Steps[ZkvError | None]:
+    """A computation that has begun has a claim. So one empty page shows that none can store an old result."""
+    prefix = tenants.data_prefix(tenant.partition, tenant.id)
+    results = tenants.moved_to(prefix, tenant.app, apps.results_prefix(tenant.app))
+    request = Scan(apps.TABLE, prefix=results, limit=1, headers=True).next_request()
+    assert request is not None
+    try:
+        page = yield from result_of(request)
+        if page.rows or page.position is not None:
+            yield from drop_results_of_tenant(prefix)
+    except ZkvError as error:
+        return error
+    return None
 
 
 def inside(app: str, tenant: Tenant | None, steps: Steps[T]) -> Steps[T]:

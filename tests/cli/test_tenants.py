@@ -123,3 +123,11 @@ def test_partitions_are_not_shown_as_apps(app: zkv.App, command: Command) -> Non
     for text in command("status"), command("top"):
         assert "\0" not in text
         assert text.count("app billing") <= 1
+
+
+def test_a_database_name_without_its_escapes_is_refused_in_one_line(command: Command, app: zkv.App, tmp_path) -> None:
+    path = str(tmp_path / "invoices.jsonl")
+    (line,) = command("export", path, "--documents", "billing:a/b.invoices", code=1).splitlines()
+    assert "Invalid database name" in line
+    command("export", path, "--documents", tenants.database_of("billing", ODD) + ".invoices")
+    assert len((tmp_path / "invoices.jsonl").read_text().splitlines()) == 8

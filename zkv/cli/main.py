@@ -264,7 +264,7 @@ def run(arguments: list[str]) -> int:
         line = f"{error.what}; {error.advice}" if arguments and arguments[0] in _READING else str(error)
         if arguments[:1] == ["gateway"] and isinstance(error, errors.StartError) and not error.is_temporary:
             return _fail(line, Exit.START, arguments)  # so that its supervisor does not restart it
-        return _fail(line, EXIT_CODES[type(error)], arguments)
+        return _fail(line, next(EXIT_CODES[kind] for kind in type(error).__mro__ if kind in EXIT_CODES), arguments)
     except typer.TyperException as error:
         context = getattr(error, "ctx", None)  # of the subcommand whose arguments are wrong
         help_command = f"{context.command_path if context is not None else 'zkv'} --help"

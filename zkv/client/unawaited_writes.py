@@ -4,7 +4,6 @@ The body of an `async def` runs only when it is awaited, so the transaction woul
 method therefore notes its name in the transaction as soon as it is called, and removes the name when it ends.
 """
 
-import asyncio
 import inspect
 import sys
 from collections.abc import Callable, Coroutine
@@ -55,4 +54,6 @@ def mark_as_async(function: Callable[..., Any]) -> None:
     if sys.version_info >= (3, 12):
         inspect.markcoroutinefunction(function)
     else:
+        import asyncio  # a blocking client does not load it
+
         vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]

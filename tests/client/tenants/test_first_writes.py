@@ -13,6 +13,7 @@ from uuid import UUID, uuid4
 import pytest
 
 import zkv
+from zkv.testing.single_node import SingleNode
 
 pytestmark = pytest.mark.cluster
 
@@ -62,8 +63,18 @@ def costs(app: zkv.App, monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, i
     counts["entries"] += entries()
 
 
+@pytest.fixture(scope="module")
+def quiet_node() -> Iterator[SingleNode]:
+    """The shared node can still write log entries for earlier tests."""
+    with SingleNode() as node:
+        yield node
+
+
 @pytest.mark.parametrize("way", ["alone", "together", "signup"])
-def test_a_new_tenant_with_five_collections_is_cheap(app, monkeypatch, way):
+def test_a_new_tenant_with_five_collections_is_cheap(quiet_node, request, monkeypatch, way):
+    app = zkv.App(way, quiet_node.address, timeout_s=30)
+    request.addfinalizer(app.client.close)
+    app.tenants.create("first")
     collections = [app.collection(name, Invoice, per_tenant=True, indexes=INDEXES) for name in "abcde"]
 
     def write(txn: zkv.Transaction) -> None:

@@ -40,6 +40,7 @@ SMALL = {
     "rolling_upgrade": ("--mb 20 --missed-mb 2", ""),
     "shop": ("DIRECTORY --rounds 5 --round-s 4 --orders 40", "growth"),
     "tenant_expiry": ("--tenants 50 --idle 2", "growth"),
+    "tenant_migration": ("--tenants 200", "CPU time"),
     "tenant_spread": ("--nodes 6 --haste 8", "busiest|last change"),
     "ttl_keys": ("--keys 20000", "rate of writes|memory|before their expiry"),
 }

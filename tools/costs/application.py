@@ -1,7 +1,9 @@
 """The loads of an application: an order in an app and over three tables, a miss of a cached result, and queries."""
 
+import asyncio
+from contextlib import nullcontext
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from pydantic import BaseModel
 
@@ -10,6 +12,8 @@ from tools.application.pages import data
 from tools.costs.loads import Load, gather_leaders
 from zkv.client.async_documents import AsyncCollection
 from zkv.client.memoized import AsyncMemoized
+
+_CUSTOMERS: Final = 32
 
 
 async def application_loads(client: zkv.AsyncClient) -> dict[str, Load]:
@@ -33,6 +37,35 @@ async def application_loads(client: zkv.AsyncClient) -> dict[str, Load]:
         "the client's find by _id": lambda number: sales.find_one({"_id": number}),
         "the client's page of 20": partial(_newest, sales),
     }
+
+
+async def tenant_loads(client: zkv.AsyncClient) -> dict[str, Load]:
+    """Return the loads that place orders side by side: in an app without tenants, and each in its own tenant."""
+    loads = {"32 orders with a task": await _orders(client.app("kiosk"), per_tenant=False)}
+    loads["32 orders of 32 tenants"] = await _orders(client.app("mall"), per_tenant=True)
+    await gather_leaders(client)
+    return loads
+
+
+async def _orders(app: zkv.AsyncApp, *, per_tenant: bool) -> Load:
+    orders = app.collection("orders", per_tenant=per_tenant)
+    mail = app.task(name="mail", per_tenant=per_tenant)(_page)
+    page = app.memoize(ttl_s=3600, per_tenant=per_tenant)(_page)
+
+    async def order(customer: int, number: int) -> None:
+        async def place(txn: zkv.AsyncTransaction) -> None:
+            await orders.within(txn).insert_one({"_id": _CUSTOMERS * number + customer, "item": "tea", "cents": 450})
+            await mail.within(txn).enqueue(number)
+            page.within(txn).invalidate(customer)
+
+        with app.tenant(customer) if per_tenant else nullcontext():
+            await app.transact(place)
+
+    for customer in range(_CUSTOMERS):
+        if per_tenant:
+            await app.tenants.create(customer)
+        await order(customer, -1)
+    return lambda number: asyncio.gather(*[order(customer, number) for customer in range(_CUSTOMERS)])
 
 
 class _Sale(BaseModel):

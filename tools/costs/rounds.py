@@ -14,7 +14,7 @@ from collections import Counter
 from typing import Final
 
 import zkv
-from tools.costs.application import application_loads, page_loads, typed_loads
+from tools.costs.application import application_loads, page_loads, tenant_loads, typed_loads
 from tools.costs.bulk import BulkLoad, bulk_loads
 from tools.costs.cluster import ADDRESS, Cluster
 from tools.costs.counter import BytecodeCounter, uncounted
@@ -47,6 +47,8 @@ async def run_loads(cluster: Cluster, counter: BytecodeCounter) -> Profiles:
     for name, load in (await transaction_loads(client) | typed_loads(client)).items():
         profiles[name] = await _usual_round(load, cluster, counter, bursts=1)
     for name, load in (await page_loads(client)).items():
+        profiles[name] = await _usual_round(load, cluster, counter, bursts=1)
+    for name, load in (await tenant_loads(client)).items():
         profiles[name] = await _usual_round(load, cluster, counter, bursts=1)
     return {**profiles, "a second of rest": rest}
 

@@ -32,8 +32,8 @@ LOADS: Final = {
     "tenant_orders": Load("orders of 1,000 tenants", "orders", "tenant_orders", over="orders"),
     "jobs": Load("jobs without tenants", "jobs", "tenant_orders"),
     "tenant_jobs": Load("jobs of 1,000 tenants", "jobs", "tenant_orders", over="jobs"),
-    "tpcc": Load("TPC-C's mix without tenants", "tpcc", "tenant_tpcc", 1.5),
-    "tenant_tpcc": Load("TPC-C's mix with tenants", "tpcc", "tenant_tpcc", 1.5, "tpcc"),
+    "tpcc": Load("TPC-C's mix without tenants", "tpcc", "tenant_tpcc", 28 / 12),
+    "tenant_tpcc": Load("TPC-C's mix with tenants", "tpcc", "tenant_tpcc", 28 / 12, "tpcc"),
 }
 
 

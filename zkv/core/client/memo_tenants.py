@@ -49,10 +49,10 @@ class TenantResults:
 
     def store(self, found: Found, put: KeyRequest[int]) -> Steps[None]:
         """Send the write of a result. Raises NoSuchTenant if the tenant has ended during the computation."""
-        try:
+        with suppress(Conflict):
             yield commit_request([(apps.TABLE, found.check)], [(apps.TABLE, ops.operation_of(put))])
-        except Conflict:
-            yield from self._between_reads(lambda _: _sent(put))
+            return
+        yield from self._between_reads(lambda _: _sent(put))
 
     def delete(self, keys: Keys) -> Steps[None]:
         """Delete rows. Raises NoSuchTenant."""

@@ -9,7 +9,7 @@ import pytest
 from tests.documents.store.stepping import Running, at_each_step, expire_leases
 from tests.documents.store.tenant_shop import APP, INVOICES, TenantShop, invoices_of
 from zkv.core.client.tenants.tenant import Tenant
-from zkv.core.formats import apps, tenants, upkeep
+from zkv.core.formats import tenants, upkeep
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import CATALOGUE_GARBAGE
@@ -182,9 +182,10 @@ def test_a_gateway_rebuilds_outdated_indexes_beside_a_worker(monkeypatch: pytest
         older.setattr(languages, "stemmers_version", lambda: "1.0.0")
         shop.run(shop.client.create_indexes(INVOICES, [{"key": {"note": "text"}, "name": "note"}]))
     shop.run(shop.worker.round())
-    for _ in range(apps.PARTITIONS if is_later else 1):
-        shop.run(gateway.round())
+    shop.run(gateway.round())
     assert shop.run(shop.new_client().insert(INVOICES, [{"note": "paid"}])) == {"n": 1}
+    shop.run(gateway.round())
+    assert shop.records(upkeep.LIBRARY) == []
 
 
 def test_one_process_at_a_time_keeps_an_app() -> None:

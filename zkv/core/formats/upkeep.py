@@ -2,6 +2,7 @@
 
     catalogue/ a APP NUL                     the app has had a tenant
     PARTITION's catalogue:
+        V ID . COLLECTION                    the collection has a new index that depends on the version of a library
         W ID .                               the *garbage mark* of the tenant ID, which no tenant row has
         W ID . COLLECTION                    the collection has changed, so it can have garbage or an abandoned build
         X DUE ID . COLLECTION                the *expiry record*: a document may expire from the time DUE on
@@ -18,6 +19,7 @@ from typing import Final
 from zkv.core.formats import apps, tenants
 
 APPS_WITH_TENANTS: Final = b"catalogue/a"
+LIBRARY: Final = b"V"
 WORK: Final = b"W"
 EXPIRY: Final = b"X"
 LEASE: Final = b"L"
@@ -55,6 +57,11 @@ def garbage_key(partition: str, tenant_id: str) -> bytes:
 def work_key(subject: bytes) -> bytes:
     """The key of the work on a tenant's `data_prefix`, or on the id of one of its collections."""
     return _key(subject, WORK)
+
+
+def library_key(subject: bytes) -> bytes:
+    """The key that asks a gateway to check a collection's indexes, or with a `data_prefix` the start of such keys."""
+    return _key(subject, LIBRARY)
 
 
 def expiry_key(collection_id: bytes, due_ms: int) -> bytes:

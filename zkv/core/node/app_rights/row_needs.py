@@ -152,7 +152,7 @@ class RowNeeds:
         size = 2 if rest.startswith(b"h") else 1
         kind, subject = rest[:size], rest[size:]
         ids: list[Any] = []
-        if kind in (upkeep.WORK, upkeep.EXPIRY, upkeep.LEASE):
+        if kind in (upkeep.LIBRARY, upkeep.WORK, upkeep.EXPIRY, upkeep.LEASE):
             return  # their reader acts only on rows with the partition's prefix
         if kind == tenants.TENANT_ROW:
             tenants.decode_record(value)

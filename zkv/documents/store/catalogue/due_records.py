@@ -72,6 +72,7 @@ def of_indexes(collection: Collection, indexes: Sequence[Index]) -> list[Put]:
     records = [expiry_record(collection, 0)] if _ttls(indexes) - _ttls(collection.indexes) else []
     before, after = [{(one.number, one.failed_renewal) for one in some} for some in (collection.indexes, indexes)]
     begins_build = any(not one.is_ready and one.number >= collection.next_index for one in indexes)
+    records += _of_libraries(collection, [one for one in indexes if one.number >= collection.next_index])
     return records + (of_work(collection) if begins_build or before - after else [])
 
 
@@ -85,6 +86,7 @@ def of_restored(collection: Collection) -> list[Put]:
     if not is_of_tenant(collection):
         return []
     records = [expiry_record(collection, 0)] if _ttls(collection.indexes) else []
+    records += _of_libraries(collection, collection.indexes)
     return records + ([] if all(index.is_ready for index in collection.indexes) else of_work(collection))
 
 
@@ -96,6 +98,11 @@ def expiry_record(collection: Collection, due_ms: int) -> Put:
 def is_of_tenant(collection: Collection) -> bool:
     """Whether the collection gets records."""
     return len(collection.id) > COLLECTION_ID_BYTES
+
+
+def _of_libraries(collection: Collection, added: Sequence[Index]) -> list[Put]:
+    """A gateway can have a newer Snowball or ICU than the one that has built these indexes."""
+    return [Put(upkeep.library_key(collection.id), _name(collection))] if any(one.library for one in added) else []
 
 
 def _ttls(indexes: Sequence[Index]) -> set[tuple[int, int]]:

@@ -150,6 +150,7 @@ def _delete_elsewhere(partition: str, tenant_id: str) -> Steps[None]:
     yield from delete_jobs(partition, tenant_id)
     for kind in (CATALOGUE_DROPPED, CATALOGUE_ABSENT, CATALOGUE_GARBAGE):
         yield from RangeDelete(TABLE, start=None, end=None, prefix=kind + prefix).run()
+    yield from RangeDelete(TABLE, start=None, end=None, prefix=upkeep.library_key(prefix)).run()
     mark = upkeep.work_key(prefix)
     yield from RangeDelete(TABLE, start=mark + b"\0", end=after_prefix(mark), prefix=None).run()
     records = Scan(TABLE, prefix=upkeep.prefix(partition, upkeep.EXPIRY))

@@ -87,6 +87,19 @@ def finish_work(state: StoreState, partitions: Sequence[str], *, renews: bool) -
     yield from _sweep(partitions, upkeep.WORK, lambda one: after_prefix(upkeep.prefix(one, upkeep.WORK)), visit)
 
 
+def renew_recorded(state: StoreState, partitions: Sequence[str]) -> Steps[None]:
+    """Rebuild the new or restored indexes that an older library has built."""
+
+    def visit(partition: str, collection_id: bytes, name: bytes) -> Steps[bool]:
+        collection = yield from _collection(state, collection_id, name)
+        if collection is None:
+            return True
+        yield from rebuilds.renew(state, collection)
+        return all(index.is_ready for index in collection.indexes)
+
+    yield from _sweep(partitions, upkeep.LIBRARY, lambda one: after_prefix(upkeep.prefix(one, upkeep.LIBRARY)), visit)
+
+
 def has_expiry_records(app: str) -> Steps[bool]:
     """Whether a tenant of this app may have a document that expires."""
     prefixes = [upkeep.prefix(partition, upkeep.EXPIRY) for partition in apps.partitions(app)]

@@ -5,7 +5,6 @@ without it does nothing. The lease only saves work: each step has conditions of 
 tenants have no records of due work, so a round checks a limited number of them in turn.
 """
 
-from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -49,7 +48,7 @@ class Upkeep:
         self._is_on_duty = app is None
         self._partitions: list[str] = []  # of the apps that have tenants, and whose leases this process has
         self._with_tenants: list[str] = []
-        self._renewals = Counter[str]()  # the rounds of `_renew` for each app
+        self._renewed: set[str] = set()  # partitions
         names = CATALOGUE_NAMES if app is None else name_key(app, "")
         schedule = ExpirySchedule(names)
         builds, outputs = Rotation(limits.TIDIED_COLLECTIONS, names), Rotation(limits.TIDIED_COLLECTIONS, names)
@@ -107,23 +106,20 @@ class Upkeep:
         yield from tenant_upkeep.finish_work(self._state, self._partitions, renews=self._app is None)
 
     def _renew(self) -> Steps[None]:
-        """Rebuild the indexes that an older library has built. No record announces these, and no worker does that.
+        """Rebuild the indexes that an older library has built. No worker does that.
 
-        A new gateway looks at all partitions of an app, and then at one in each round, because a restore or an older
-        client can add such an index later.
+        A new gateway can have brought a newer library, so it looks once at all collections. Later indexes have records.
         """
-        chosen: list[str] = []
-        for app in self._with_tenants:
-            partitions, turn = apps.partitions(app), self._renewals[app]
-            chosen += [partitions[turn % apps.PARTITIONS]] if turn else partitions
-            self._renewals[app] += 1
-        yield from each([*map(self._renew_in, chosen)])
+        partitions = [one for app in self._with_tenants for one in apps.partitions(app)]
+        unseen = [one for one in partitions if one not in self._renewed]
+        yield from each([tenant_upkeep.renew_recorded(self._state, partitions), *map(self._renew_in, unseen)])
 
     def _renew_in(self, partition: str) -> Steps[None]:
         rotation = Rotation(limits.READ_ROWS, tenants.catalogue_prefix(partition) + b"n")
-        yield from housekeeping.finish_builds(self._state, rotation)
-        while not rotation.is_at_start:
+        while partition not in self._renewed:
             yield from housekeeping.finish_builds(self._state, rotation)
+            if rotation.is_at_start:
+                self._renewed.add(partition)
 
 
 def apps_with_tenants(app: str | None = None) -> Steps[list[str]]:

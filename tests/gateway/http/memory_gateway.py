@@ -92,7 +92,10 @@ class MemoryCluster(AsyncClient):
         self.used.append(("read", table))
         if request.kind == kinds.READ:
             row = self.rows.get((table, item))
-            return request.convert(row and pack_row(*row), _REPLY)
+            stored = row and pack_row(*row)
+            if request.single:
+                return request.convert(stored, _REPLY)
+            return dict(zip(request.items, request.convert([stored], _REPLY), strict=True))
         start, end = bounds(item, Partitioner.RANGE)
         rows = [(key, *row) for (name, key), row in sorted(self.rows.items()) if name == table and key >= start]
         rows = [row for row in rows if not end or row[0] < end]

@@ -312,6 +312,8 @@ class Console:
 
     async def tenant_apps(self, call: Call) -> Response:
         """List the `sources` of the apps that have had a tenant, and that the user may read."""
+        if not self._rights(call).may_some(Right.READ):
+            return _json({"sources": []})
         sources = map(source_of, await run_async(self._client.ask, apps_with_tenants()))
         return _json({"sources": [source for source in sources if _may_use(call, Right.READ, source)]})
 

@@ -187,9 +187,13 @@ class Scene:
         return cast(T, operation.result)
 
     def wait(self, what: str, has_ended: Callable[[], bool]) -> None:
-        """Run the world until `has_ended` is true. After a minute, raise an InvariantViolation that names `what`."""
-        if not has_ended() and not self.world.run(self.world.now_us + WAIT_US, has_ended):
-            raise InvariantViolation(f"{what} has not ended within {WAIT_US // SECOND} s")
+        """Run the world until `has_ended` is true.
+
+        After a minute, or longer between distant hosts, raise an InvariantViolation that names `what`.
+        """
+        limit_us = self.lengthened_ms(WAIT_US // 1_000) * 1_000
+        if not has_ended() and not self.world.run(self.world.now_us + limit_us, has_ended):
+            raise InvariantViolation(f"{what} has not ended within {limit_us // SECOND} s")
 
     def until(self, condition: Callable[[], bool], limit_s: float) -> Steps[bool]:
         """Pause until the condition holds, at most for this time. Returns whether it does."""

@@ -22,6 +22,7 @@ from zkv.testing.cluster import coordinator_names
 RELEASES = {"0.5.0": "14ad43c0", "0.6.0": "ac9e15df", "0.7.0": "8f9f7bff"}  # those whose code the tests run
 LAST_RELEASE = RELEASES["0.7.0"]
 ROOT = Path(__file__).parents[2]
+COMPILED_RELEASES = ROOT / "build" / "releases"
 RUN_RELEASE = "import sys; sys.path.insert(0, sys.argv.pop(1)); from zkv.__main__ import main; main()"
 GATEWAYS = ("gateway1", "gateway2")
 
@@ -37,23 +38,31 @@ def extract_files(commit: str, directory: Path, *paths: str) -> None:
 
 
 def extract_release(commit: str, directory: Path) -> Path:
-    """Write the package of a release into the directory, and return that."""
-    extract_files(commit, directory, "zkv")
-    if commit == RELEASES["0.5.0"]:
-        shutil.copytree(_released_typer(), directory / "typer", dirs_exist_ok=True)
+    """Write the package of a commit into the directory, and return that. The caller may change its copy."""
+    if commit in RELEASES.values():
+        # The copy keeps the times of the files, so their bytecode stays valid.
+        shutil.copytree(_compiled_release(commit), directory, dirs_exist_ok=True)
+    else:
+        extract_files(commit, directory, "zkv")
     return directory
 
 
-def _released_typer() -> Path:
-    """Return the package of the typer that release 0.5.0 requires. The first call installs it."""
-    target = ROOT / "build" / "released-typer"
-    target.parent.mkdir(exist_ok=True)
+def _compiled_release(commit: str) -> Path:
+    """Return a directory with the release and its bytecode. The first process that asks makes it, and others wait."""
+    target = COMPILED_RELEASES / f"{commit}-{sys.implementation.cache_tag}"
+    target.parent.mkdir(parents=True, exist_ok=True)
     with target.with_suffix(".lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (target / "typer").exists():
-            install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", str(target)]
-            subprocess.run([*install, "typer>=0.28,<0.29"], check=True)
-    return target / "typer"
+        if not target.exists():
+            partial = target.with_suffix(".partial")
+            shutil.rmtree(partial, ignore_errors=True)  # an interrupted run has left it
+            extract_files(commit, partial, "zkv")
+            if commit == RELEASES["0.5.0"]:  # it requires an older typer
+                install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", partial]
+                subprocess.run([*install, "typer>=0.28,<0.29"], check=True)
+            subprocess.run([sys.executable, "-m", "compileall", "-q", partial], check=True)
+            partial.rename(target)
+    return target
 
 
 class ReleasedCluster(Cluster):

@@ -19,12 +19,17 @@ _PAGES_OF_PROMISES = (
 )
 _CITED_PATH = re.compile(r"\btests/[\w/]*\w(?:\.\w+)?")
 _RUNS_SCENARIOS = "tests/scenarios/test_scenarios.py"
-# The tests of upgrades, of released data, of restores and of features in combination count even if no page cites them.
+# A file counts even if no page cites it: if its path names one of these subjects, or if it runs an earlier release.
+_SUBJECT_OF_PROMISE = re.compile(
+    r"damage|flipped|_cut_|salvage|scrub|verif|recover|backup|restor|upgrad|released|(last|earlier|old)_release"
+)
+_RUNS_EARLIER_RELEASE = re.compile(r"^(from|import) tests\.cluster\b.*\breleased_cluster\b", re.MULTILINE)
 _UNCITED_PROMISES = (
-    "tests/cluster/test_upgrade*.py",
-    "tests/released/**/test_*.py",
-    "tests/cluster/test_*restore*.py",
-    "tests/together/**/test_*.py",
+    "tests/together/**/test_*.py",  # features in combination
+    # These test lost data directories, other formats and a restore, although their names do not say so.
+    "tests/cluster/test_coordinator_loss.py",
+    "tests/cluster/test_formats.py",
+    "tests/cluster/test_stream_starts.py",
     # These are too slow for the quick suite, but each merge needs them.
     "tests/bench/test_costs.py",
     "tests/cli/test_batches.py",
@@ -45,93 +50,22 @@ _UNCITED_PROMISES = (
     "tests/net/test_sockets.py",
     "tests/server/test_key_migration.py",
 )
+# The files of promises have these other tests. A test of a promise is never listed here to save time.
 ONLY_IN_FULL_SUITE = frozenset(
     {
-        # The gateway of this test has once ended under its cap of memory. That must not stop unrelated merges.
+        # The manual does not promise that 1 GB suffices if the clients of all protocols misbehave at once.
         "tests/gateway/test_misuses.py::test_second_client_is_answered[all_protocols_at_once]",
-        # Each of these takes some seconds. Other cases of the same test guard the promise.
-        *(
-            f"tests/gateway/test_misuses.py::test_second_client_is_answered[{name}]"
-            for name in (
-                "mongodb_text_with_many_numbers",
-                "mongodb_costly_texts_for_icu",
-                "mongodb_large_statement",
-                "mongodb_long_patterns",
-                "mongodb_large_polygons",
-                "mongodb_pipeline_that_decoding_changes",
-                "mongodb_unread_large_documents",
-                "mongodb_unfinished_commands_of_many_connections",
-                "mongodb_long_pipeline",
-                "mongodb_open_cursors",
-                "redis_long_pipeline",
-                "redis_endless_subscriptions",
-                "redis_large_executions_of_many_connections",
-                "redis_long_replies_of_many_connections",
-                "redis_large_transactions_of_many_connections",
-                "redis_command_of_empty_arguments",
-                "redis_unfinished_commands_of_many_connections",
-                "http_long_pipeline",
-                "http_huge_batches",
-                "http_unfinished_bodies_of_many_connections",
-                "http_deep_documents_in_the_console",
-            )
-        ),
-        *(
-            f"tests/cluster/test_flipped_bits.py::test_a_flipped_bit_costs_at_most_its_block[{trial}]"
-            for trial in range(2, 6)
-        ),
-        *(  # one backup of each of these releases is still restored
-            f"tests/released/test_release.py::test_backup_of_a_release_is_restored_whole[{case}]"
-            for case in ("0.3.0, continuous", "0.4.0, encrypted", "0.5.0, encrypted")
-        ),
-        "tests/cluster/test_backup_owners.py::test_rebuilt_cluster_restores_and_adopts[encrypted points in S3]",
-        "tests/cluster/test_health.py::test_hung_disk_is_not_healthy[coordinator]",
-        "tests/sim/test_transfers.py::test_many_clients_keep_a_share_of_the_rate_of_one[150-8-100-0.4]",
-        *(
-            f"tests/sim/test_twin.py::test_shortcut_turns_are_equal_to_those_of_the_twin_under_events[{use}]"
-            for use in ("cached reads", "large values", "TTLs")
-        ),
-        "tests/cluster/test_cut_files.py::test_no_acknowledged_write_is_lost[3]",
-        "tests/cluster/test_cut_files.py::test_no_table_or_user_is_lost[2]",
+        # No promise says that a slow node is named, and a busy machine can hide one.
+        "tests/cluster/test_health.py::test_node_with_a_fifth_of_the_cpu_is_named",
+        "tests/cluster/test_health.py::test_node_with_slow_disk_or_network_is_named[disk]",
+        "tests/cluster/test_health.py::test_node_with_slow_disk_or_network_is_named[network]",
+        # These measure how evenly the balancer spreads a load over a simulated hour, which no promise states.
         "tests/core/coordinator/test_growing_cluster.py::test_writes_spread_within_three_minutes[3600]",
         "tests/core/coordinator/test_growing_cluster.py::test_writes_spread_beside_large_idle_shards",
-        # Each of these scripts runs until it has used the 30 s of SCRIPT_COMMANDS_S_MAX.
-        "tests/gateway/test_misuses.py::test_second_client_is_answered[redis_scripts_with_endless_commands]",
-        # These guard no promise, and a busy machine can hide a slow node.
-        "tests/cluster/test_health.py::test_node_with_a_fifth_of_the_cpu_is_named",
-        *(
-            f"tests/cluster/test_health.py::test_node_with_slow_disk_or_network_is_named[{reason}]"
-            for reason in ("disk", "network")
-        ),
-        # These take minutes. `tests/released/test_usage.py` guards the same promise.
-        "tests/released/test_last_manual.py::test_guides_run",
-        "tests/released/test_last_manual.py::test_shop_passes_its_tests",
-        # The other test of this file runs the same programs without the option.
-        "tests/released/test_programs.py::test_as_stored_gives_the_results_of_0_6_0",
-        # Each of these takes up to a minute. Other tests of the same file guard its promise.
-        "tests/released/test_release.py::test_redis_collections_of_format_3_become_trees_that_a_backup_restores",
-        "tests/cluster/test_upgrade_of_rows.py::test_new_and_old_gateways_share_large_documents_with_old_and_new_nodes",
-        "tests/cluster/test_upgrade_of_drops.py::test_drop_after_the_upgrade_keeps_a_commit_whose_leader_was_killed",
-        # Each of these takes up to 20 seconds. The cases for a directory with one cluster guard the same rule.
-        *(
-            f"tests/cluster/test_lost_backup_files.py::{test}[{case}]"
-            for test in ("test_verify_passes_exactly_if_restore_does", "test_next_point_after_a_start_can_be_restored")
-            for case in ("directory-two clusters", "encrypted in S3-one cluster", "encrypted in S3-two clusters")
-        ),
-        "tests/cluster/test_lost_backup_files.py::test_prune_keeps_a_chain_that_can_be_restored[encrypted in S3]",
-        # These guard costs, and no promise about data.
-        *(
-            f"tests/growth/test_growth.py::test_no_count_grows_without_a_reason[{sizes}]"
-            for sizes in ("shards+tables", "closed_clients+finished_jobs")
-        ),
-        "tests/growth/test_waiting_tasks.py::"
-        "test_other_keys_and_an_idle_minute_cost_as_without_the_waiting_jobs[concurrency-100000]",
-        "tests/cluster/test_gathering.py::test_leaders_gather_under_load_and_spread_when_that_is_turned_off",
         # This test checks the measurement, not the product.
         "tests/bench/test_costs.py::test_two_runs_count_the_same_in_each_function",
-        # This case needs both cores for a minute. The smaller case of the same test guards the promise.
-        "tests/cluster/test_queue_faults.py::"
-        "test_each_job_is_acknowledged_once_although_workers_and_a_node_are_killed[5000]",
+        # This test boots hosts with systemd. That needs root, which only the jobs of the full suite have.
+        "tests/deploy/test_routine_and_loss.py::test_app_survives_routine_work_and_returns_after_a_total_loss",
     }
 )
 _PROGRAM = re.compile(r"`([\w-]+)`")
@@ -173,7 +107,17 @@ def files_of_promises(root: Path = ROOT) -> set[str]:
     cited = {_RUNS_SCENARIOS if path.endswith(".txt") else path for path in cited_paths(root)}
     folders = tuple(f"{path}/" for path in cited)
     files = {file for file in all_files(root) if file in cited or file.startswith(folders)}
-    return files | {path.relative_to(root).as_posix() for pattern in _UNCITED_PROMISES for path in root.glob(pattern)}
+    listed = {path.relative_to(root).as_posix() for pattern in _UNCITED_PROMISES for path in root.glob(pattern)}
+    return files | listed | files_on_damage_backups_and_upgrades(root)
+
+
+def files_on_damage_backups_and_upgrades(root: Path = ROOT) -> set[str]:
+    """Return the files of tests on damaged data, backups, restores, upgrades and earlier releases."""
+    return {
+        file
+        for file in all_files(root)
+        if _SUBJECT_OF_PROMISE.search(file) or _RUNS_EARLIER_RELEASE.search((root / file).read_text())
+    }
 
 
 def divided(seconds_of_files: Mapping[str, float], count: int) -> list[list[str]]:

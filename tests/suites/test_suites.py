@@ -128,6 +128,30 @@ def test_promises_include_upgrades_released_data_and_scenarios() -> None:
     assert any(file.startswith("tests/released/") for file in files)
 
 
+def test_new_file_on_damage_backups_or_upgrades_is_a_promise_without_a_citation(project: Path) -> None:
+    names = ("damaged_x", "x_during_upgrade", "x_of_last_release", "x_backups", "x_restores", "x_recovery")
+    texts = {f"tests/test_{name}.py": "" for name in names}
+    texts["tests/backup/test_x.py"] = texts["tests/released/test_x.py"] = ""
+    texts["tests/test_x.py"] = "from tests.cluster.released_cluster import LAST_RELEASE"
+    for file, text in (texts | {"tests/test_shortcut_turns.py": ""}).items():
+        (project / file).parent.mkdir(exist_ok=True)
+        (project / file).write_text(text)
+    assert selection.files_of_promises(project) == set(texts)
+
+
+def test_only_the_test_under_systemd_leaves_damage_backups_or_upgrades_to_the_full_suite() -> None:
+    left_out = {test.partition("::")[0] for test in selection.ONLY_IN_FULL_SUITE}
+    assert left_out & selection.files_on_damage_backups_and_upgrades() == {"tests/deploy/test_routine_and_loss.py"}
+
+
+def test_each_test_that_is_left_to_the_full_suite_exists_in_a_file_of_promises() -> None:
+    files = selection.files_of_promises()
+    for test in selection.ONLY_IN_FULL_SUITE:
+        file, _, function = test.partition("[")[0].partition("::")
+        assert file in files
+        assert f"def {function}(" in (selection.ROOT / file).read_text()
+
+
 def test_nightly_workflow_runs_each_part() -> None:
     workflow = (selection.ROOT / ".github/workflows/nightly.yml").read_text()
     parts = [(int(number), int(count)) for number, count in re.findall(r"--part (\d+)/(\d+)", workflow)]

@@ -11,14 +11,19 @@ concurrency:
 
 jobs:
   gate:
+    name: ${{ matrix.part }}
     runs-on: ubuntu-latest
-    timeout-minutes: 40
+    timeout-minutes: 45 # the limit of all parts together, so that a test that hangs reaches its own limit and is named
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [check, fuzz, quick, promises 1/4, promises 2/4, promises 3/4, promises 4/4, chaos]
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the tests of upgrades take earlier releases from the history
       - uses: mamba-org/setup-micromamba@v2
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.part }}
   builds:
     runs-on: ubuntu-latest
     timeout-minutes: 40

@@ -67,6 +67,11 @@ _INTERPRETED: Final = re.compile(
 )
 _WITH_ASYNCIO: Final = ("zkv/lab/sim/gateways", "zkv/lab/sim/crossed")  # they have or use heirs of asyncio's classes
 _MODELS: Final = "zkv/client/models"  # it takes any values from callers, and has an heir of `list`
+# These take any values from callers, read their frames, make methods, or inherit from classes that are not compiled.
+_TENANTS: Final = (
+    *("zkv/client/tenants/", "zkv/client/per_tenant_", "zkv/core/client/memo_tenants.py"),
+    *("zkv/core/client/tenants/", "zkv/core/client/tasks/of_tenants/", "zkv/core/client/tasks/tenant_jobs.py"),
+)
 # Not compiled: instances of these classes are weakly referenced, or the modules take values from callers and report a
 # wrong type as InvalidRequest, or the simulator replaces their functions.
 _CALLED: Final = (
@@ -89,9 +94,9 @@ _CALLED: Final = (
         f"client/tasks/{name}.py"
         for name in ("cron", "jobs", "subqueues", "options", "overview", "rates", "schedules", "source")
     ),
-    *(f"core/client/tasks/{name}.py" for name in ("changed_limits", "cluster_time", "dates")),
+    *(f"core/client/tasks/{name}.py" for name in ("changed_limits", "cluster_time", "dates", "queue_source")),
     *("client/concurrent_steps.py", "client/queues/read_ahead.py"),
-    *("client/app.py", "client/app_connections.py", "client/app_start.py"),
+    *("client/app.py", "client/app_connections.py", "client/app_start.py", "client/declared_models.py"),
     *("client/lazy.py", "client/memoized.py", "client/memo_keys.py", "client/memo_entry.py"),
     *("client/memo_groups.py", "client/group_keys.py", "client/memo_labels.py", "client/memo_forwarding.py"),
     "client/files.py",
@@ -153,7 +158,7 @@ def compilable(tree: Path, *, everything: bool = False) -> list[str]:
     }
     packages = (*_HOT, "zkv/core", "zkv/lab/sim") if everything else _HOT
     files = {name for name in able if name.startswith(packages) and (everything or not _COLD.search(name))}
-    files = {name for name in files if not name.startswith((*_WITH_ASYNCIO, _MODELS))}
+    files = {name for name in files if not name.startswith((*_WITH_ASYNCIO, _MODELS, *_TENANTS))}
     files |= able & {f"zkv/gateway/redis/{name}.py" for name in HOT_IN_REDIS}
     while heirs := {name for name in able - files if bases[name] & files}:
         files |= heirs

@@ -2,6 +2,7 @@
 
 import ast
 import importlib
+import re
 import subprocess
 import sys
 from functools import cache
@@ -57,6 +58,12 @@ def test_no_compiled_coroutine_or_generator_waits_while_it_handles_an_exception(
         inside = [node for one in tries for block in (*one.handlers, *one.finalbody) for node in ast.walk(block)]
         found += [f"{name}:{one.lineno}" for one in inside if isinstance(one, waits)]
     assert found == []
+
+
+def test_no_compiled_module_reads_frames():
+    """Compiled functions have no frames, so such a module would take another function for its caller."""
+    reads_frames = re.compile(r"\b(_getframe|currentframe|f_back)\b")
+    assert [name for name in all_compilable() if reads_frames.search((wheels.TREE / name).read_text())] == []
 
 
 def test_hot_modules_are_compiled():

@@ -41,15 +41,15 @@ nav:
   - Build an app:
       - guides/app.md
       - guides/models.md
+      - guides/transactions.md
       - guides/tasks.md
       - guides/workers.md
-      - guides/jobs.md
       - guides/caching.md
-      - guides/transactions.md
       - guides/testing-programs.md
       - guides/shop.md
-      - guides/changing-an-app.md
       - guides/tenants.md
+      - guides/changing-an-app.md
+      - guides/jobs.md
       - guides/documents.md
       - guides/document-queries.md
   - The layer below:

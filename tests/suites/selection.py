@@ -48,6 +48,7 @@ _UNCITED_PROMISES = (
     "tests/net/test_access.py",
     "tests/net/test_connections.py",
     "tests/net/test_sockets.py",
+    "tests/packaging/test_translation.py",
     "tests/server/test_key_migration.py",
 )
 # The files of promises have these other tests. A test of a promise is never listed here to save time.

@@ -111,9 +111,8 @@ FAULTS = (
                 "if self._log.applied >= ticket.index:",
             ),
         ),
-        seeds=0,
-        tests=("tests/core/raft/test_replica_leading.py",),
-        why="a read rarely reaches a deposed leader after its successor has acknowledged a write",
+        seeds=5,
+        include=("deposed leader",),
     ),
     Mutant(
         "read index below the first entry of the term",

@@ -67,8 +67,8 @@ def test_selected_seeds_pass_with_every_fault_kind() -> None:
         kinds |= set(report.kinds)
         injected |= set(report.faults)
     assert turns / 1_000 < steady_turns < turns
-    assert kinds - set(HOLDER_FAULTS) == set(FAULT_KINDS) - {"lost map", "cut file", "backups"}
-    assert injected - set(HOLDER_FAULTS) == set(TIMED_FAULTS) - {"lost map", "cut file"}
+    assert kinds - set(HOLDER_FAULTS) == set(FAULT_KINDS) - {"lost map", "cut file", "deposed leader", "backups"}
+    assert injected - set(HOLDER_FAULTS) == set(TIMED_FAULTS) - {"lost map", "cut file", "deposed leader"}
 
 
 @pytest.mark.slow

@@ -33,9 +33,10 @@ from zkv.lab.sim.faults.cluster_changes import (
 )
 from zkv.lab.sim.faults.conflicting_admin import with_conflicting_admin
 from zkv.lab.sim.faults.coordinator_group import with_coordinator_group
+from zkv.lab.sim.faults.deposed_leader import DeposedLeaders
 from zkv.lab.sim.faults.holders import HolderFaults, with_caches
 from zkv.lab.sim.faults.injector import FaultInjector
-from zkv.lab.sim.faults.swarm import BACKUPS, draw, small_limits
+from zkv.lab.sim.faults.swarm import BACKUPS, DEPOSED_LEADER, draw, small_limits
 from zkv.lab.sim.gateways.part import Gateways, traced_log
 from zkv.lab.sim.gateways.swarm import with_gateways
 from zkv.lab.sim.load_checks import check_loads
@@ -134,6 +135,7 @@ class Run:
             self.cluster, self.swarm, plan.skip, self._join, testbed.order, self._create_table
         )
         self._holder_faults = HolderFaults(self.cluster, self.injector, self.clients)
+        self.injector.add(DEPOSED_LEADER, DeposedLeaders(testbed, self.injector.later).inject)
 
     def _join(self) -> SimNode:
         """Start a new node, which registers itself."""

@@ -60,16 +60,16 @@ class FaultInjector:
         self._period = 0  # counts starts and stops: what an earlier period has scheduled is void
         self._join = join
         self._stopped: set[str] = set()  # nodes that are down until `stop`
-        self._raft_scenarios = RaftFaultScenarios(cluster, self._later)
+        self._raft_scenarios = RaftFaultScenarios(cluster, self.later)
         clocks = ClockFaults(cluster, swarm)
-        changes = ClusterChangeFaults(cluster, join, order, self._later)
-        conflicts = ConflictingAdminFaults(cluster, order, self._later)
+        changes = ClusterChangeFaults(cluster, join, order, self.later)
+        conflicts = ConflictingAdminFaults(cluster, order, self.later)
         self._admin: dict[str, ClusterChangeFaults | ConflictingAdminFaults] = {}
         self._admin |= dict.fromkeys(CLUSTER_CHANGE_FAULTS, changes)
         self._admin |= dict.fromkeys(CONFLICTING_ADMIN_FAULTS, conflicts)
-        map_loss = MapLoss(cluster, self._start_coordinator, self._later)
-        cut_files = CutFiles(cluster, self._start_server, self._later)
-        self._replacement = CoordinatorReplacement(cluster, order, self._later)
+        map_loss = MapLoss(cluster, self._start_coordinator, self.later)
+        cut_files = CutFiles(cluster, self._start_server, self.later)
+        self._replacement = CoordinatorReplacement(cluster, order, self.later)
         self._actions: dict[str, Callable[[], str]] = {
             "kill": self._kill,
             "kill all": self._kill_all,
@@ -164,9 +164,9 @@ class FaultInjector:
     def _schedule(self, kind: str) -> None:
         times, every_us = self._times.setdefault(kind, self._world.rng(f"times {kind}")), self._every_us
         delay_us = int(times.expovariate(1.0) * every_us[kind]) + 10 * MS
-        self._later(delay_us, lambda: self._inject(kind) if every_us is self._every_us else None)
+        self.later(delay_us, lambda: self._inject(kind) if every_us is self._every_us else None)
 
-    def _later(self, delay_us: int, action: Callable[[], object]) -> None:
+    def later(self, delay_us: int, action: Callable[[], object]) -> None:
         """Schedule an action that is void after the next `start` or `stop`."""
         period = self._period
 
@@ -190,7 +190,7 @@ class FaultInjector:
     def undo_later(self, max_ms: int, undo: Callable[[], None]) -> str:
         """Undo the current fault after a random time, unless `stop` is earlier. Returns that time as text."""
         delay_us = int(self._rng.choice([0.02, 0.2, 1.0]) * max_ms * (0.5 + self._rng.random()) * MS)
-        self._later(delay_us, undo)
+        self.later(delay_us, undo)
         return f"for {delay_us // MS} ms"
 
     def _random_node(self) -> SimNode | None:
@@ -227,7 +227,7 @@ class FaultInjector:
         if node is None:
             return ""
         node.stop()
-        self._later(4 * SECOND, lambda: self._start(node))
+        self.later(4 * SECOND, lambda: self._start(node))
         return f"{node.name} (SIGTERM)"
 
     def _lose_disk(self) -> str:
@@ -247,7 +247,7 @@ class FaultInjector:
             return f"{coordinator.name} paused {self.undo_later(3_000, coordinator.resume)}"
         if len(self._cluster.coordinators) > 1 and self._rng.random() < 0.3:
             coordinator.stop()
-            self._later(2 * SECOND, lambda: self._start_coordinator(coordinator))
+            self.later(2 * SECOND, lambda: self._start_coordinator(coordinator))
             return f"{coordinator.name} (SIGTERM)"
         coordinator.kill(power=self._rng.random() < 0.5)
         down = self.undo_later(5_000, lambda: self._start_coordinator(coordinator))
@@ -275,7 +275,7 @@ class FaultInjector:
         if not coordinator.alive:
             coordinator.start()
         if not coordinator.alive:
-            self._later(_RESTART_INTERVAL_US, lambda: self._start_coordinator(coordinator))
+            self.later(_RESTART_INTERVAL_US, lambda: self._start_coordinator(coordinator))
 
     def _random_coordinator(self) -> SimCoordinator:
         """Return a random coordinator. If there are several, the leader is the most likely."""
@@ -295,7 +295,7 @@ class FaultInjector:
             self._cluster.replace_data_dir(node)
         node.start()
         if not node.alive:
-            self._later(_RESTART_INTERVAL_US, lambda: self._start(node))
+            self.later(_RESTART_INTERVAL_US, lambda: self._start(node))
 
     def _join_node(self) -> str:
         return self._join().name if len(self._cluster.nodes) < _NODES_MAX and self._cluster.has_map else ""
@@ -417,5 +417,5 @@ class FaultInjector:
             disk.failing = False
             self._start(node)
 
-        self._later(200 * MS, repair)
+        self.later(200 * MS, repair)
         return node.name

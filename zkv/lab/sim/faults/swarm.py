@@ -16,6 +16,7 @@ from zkv.lab.sim.environment.network import NetworkConditions
 from zkv.lab.sim.environment.storage import DiskSpeed
 from zkv.lab.sim.environment.world import SECOND
 
+DEPOSED_LEADER = "deposed leader"
 TIMED_FAULTS = (
     "kill",  # kill -9 or power loss; unflushed data is kept, lost or torn
     "kill all",
@@ -41,6 +42,7 @@ TIMED_FAULTS = (
     "leave",  # a long absence
     "creation",  # a table is created during faults
     "ploys",  # scripted sequences against leases, votes and flushes
+    DEPOSED_LEADER,  # it gets a read after its successor has acknowledged a write; only if a plan includes it
 )
 READ_CACHE = "read cache"
 BACKUPS = "backups"
@@ -75,10 +77,12 @@ _FACTOR = {
     "leave": 3,
     "bad disk": 3,
     "cut file": 0.1,
+    DEPOSED_LEADER: 0.1,
     "failed flush": 3,
 }  # factor on the time between faults
 # Factor on the probability of a kind that impairs most other cluster-wide faults, or that tests only clients.
-_RARE = {"lost map": 0.2, "cut file": 0, "queue": 0.4, "quota": 0.4, "large values": 0.4, READ_CACHE: 0.6, BACKUPS: 0}
+_RARE = {"lost map": 0.2, "queue": 0.4, "quota": 0.4, "large values": 0.4, READ_CACHE: 0.6}
+_RARE |= dict.fromkeys(("cut file", DEPOSED_LEADER, BACKUPS), 0)  # only a plan includes these
 # These times decide how long pieces are kept that no row names. Each is well below the wait of the final check. A
 # snapshot whose close is lost keeps such pieces until it expires.
 _SHORT_UPLOADS = {
@@ -172,6 +176,8 @@ def draw(rng: Callable[[str], Random], without: tuple[str, ...], include: tuple[
     if rng("aim").random() < _SCENARIOS_ONLY and not include:
         kinds = ("ploys", *(kind for kind in kinds if kind in CONDITIONS and kind != "doze"))  # they test leases
         every_us["ploys"] = int(0.2 * SECOND)  # one scenario after the other
+    if DEPOSED_LEADER in include:  # with other faults, the remaining replicas would rarely elect a successor in time
+        kinds = tuple(kind for kind in kinds if kind in CONDITIONS or kind in include)
     kinds = tuple(kind for kind in kinds if kind not in without)
     squeeze = rng("squeeze")
     reduced = {name: squeeze.choice(values) for name, values in _SMALL_LIMITS.items() if squeeze.random() < 0.4}

@@ -14,11 +14,11 @@ from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import apps, tenants
 
 
-def neighbours(site: TaskSite, number: int) -> list[str]:
-    """Create tenants that share a partition."""
+def neighbours(site: TaskSite, number: int, *, of: str = "0") -> list[str]:
+    """Create tenants that share the partition of the name `of`."""
     names: list[str] = []
     for name in map(str, count()):
-        if tenants.partition_of(site.name, name) == tenants.partition_of(site.name, "0"):
+        if tenants.partition_of(site.name, name) == tenants.partition_of(site.name, of):
             names.append(name)
             create(site, name)
         if len(names) == number:

@@ -1,6 +1,7 @@
 """The jobs of `per_tenant` tasks: each belongs to one ID of one tenant (rule 103), and the tenants take turns."""
 
 from collections import Counter
+from itertools import chain, groupby
 from typing import Any
 
 import pytest
@@ -173,6 +174,25 @@ def test_a_job_passes_the_backlog_of_another_tenant(site: TaskSite, task: TaskOp
     before = len(site.runs)
     site.await_runs(before + 200)
     assert set(ran(site)[: before + 200]) == {busy, *quiet, "elsewhere", ""}
+
+
+@pytest.mark.slow
+def test_no_tenant_loses_its_turn_while_jobs_are_slow(site: TaskSite) -> None:
+    """The worker reads several partitions ahead, and some of these blocks are stale before a slot is idle."""
+    one_of_each = {tenants.partition_of(site.name, str(number)): str(number) for number in range(20)}
+    partitions = [neighbours(site, 3, of=name) for name in [*one_of_each.values()][:3]]
+    for name in chain(*partitions):
+        enqueue(site, name, MAIL, 30)
+    dispatcher, served = site.dispatcher(MAIL), list[str]()
+    for _ in range(30):
+        for job in site.claim(dispatcher, 3):
+            served.append(job.record.tenant)
+            dispatcher.finish(job, DONE)
+        site.pass_ms(site.around().survey_ms)
+    for names in partitions:
+        turns = [name for name, _ in groupby(filter(names.__contains__, served))]
+        assert set(turns[:3]) == set(names)
+        assert turns[3:] == turns[:-3]
 
 
 def test_the_keys_of_a_tenant_take_turns(site: TaskSite) -> None:

@@ -34,6 +34,10 @@ class TenantCycle:
         """Let the next read begin behind the tenant of this row, or with None at the first tenant."""
         self._position = self._section.start if served is None else self.after_tenant(served)
 
+    def return_to(self, waiting: bytes) -> None:
+        """Let the next read begin at the tenant of this row."""
+        self._position = waiting[: len(self._section.start) + tenants.ID_DIGITS]
+
     def read(self, rows_max: int) -> Steps[Page]:
         """Read the next wanted rows. After the last tenant, they continue with the first."""
         later = yield from self.read_span(Span(self._position, self._section.end), rows_max)

@@ -109,10 +109,12 @@ class PartitionSource(TaskSource):
         return self._cycle.after_tenant(key) if self._cycle.tenant_of(key) in self._held.barred else key
 
     def _keep(self, ready: Page, *, has_moved: bool) -> Steps[None]:
-        if ready.rows:  # also if none is claimed, as when all belong in subqueues
+        if ready.rows:  # in case none can be claimed, as when all belong in subqueues
             self._cycle.move_on(ready.rows[0][0])
         yield from super()._keep(ready, has_moved=has_moved)
         barred, self._ahead.rows = len(self._held.barred), (yield from self._held.without_barred(self._ahead.rows))
+        if self._ahead.rows:  # the block can be stale before a slot is idle, so only a claim ends the tenant's turn
+            self._cycle.return_to(ready.rows[0][0])
         if len(self._held.barred) > barred:
             self._survey_ms = -inf  # only a survey gives the conditions that show their release
 

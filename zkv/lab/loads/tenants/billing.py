@@ -49,9 +49,14 @@ class Records:
 
 
 class Billing:
-    """The declarations and operations of the app. The operations work in the tenant of the running code."""
+    """The declarations and operations of the app. The operations work in the tenant of the running code.
 
-    def __init__(self, app: zkv.AsyncApp, records: Records, *, lease_s: float, cron: str | None) -> None:
+    With `skips_ticks`, a tenant gets no job of the schedule `cron` while its last one is unfinished.
+    """
+
+    def __init__(
+        self, app: zkv.AsyncApp, records: Records, *, lease_s: float, cron: str | None, skips_ticks: bool
+    ) -> None:
         self.app = app
         self._records = records
         numbers = [zkv.Index("number", unique=True)]
@@ -67,7 +72,7 @@ class Billing:
         self._audit = task(name="audit")(self._note_run)
         self._remind = task(name="remind", per_tenant=True)(self._note_run)
         if cron is not None:
-            task(name="tick", per_tenant=True, cron=cron)(self._tick)
+            task(name="tick", per_tenant=True, cron=cron, skip_if_unfinished=skips_ticks)(self._tick)
 
     @property
     def _name(self) -> str:

@@ -65,8 +65,13 @@ class Tenants(Load):
     async def prepare(self) -> None:
         """Create three tenants without collections, and start a worker."""
         lease_s = _LEASE_S * self._slowness
-        apps_of_clients = [client.app(self.app) for client in self._clients]
-        self._processes = [Billing(app, self._records, lease_s=lease_s, cron=self._cron) for app in apps_of_clients]
+        skips_ticks = (
+            self._slowness > 1
+        )  # a slow worker cannot run the job of each tick, so its backlog would only grow
+        self._processes = [
+            Billing(client.app(self.app), self._records, lease_s=lease_s, cron=self._cron, skips_ticks=skips_ticks)
+            for client in self._clients
+        ]
         await self.together([partial(self._create, name) for name in self.names[:3]])
         self._workers = [self._new_worker() for _ in range(self.rng.choice([1, 1, 1, 2]))]
 

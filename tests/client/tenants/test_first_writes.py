@@ -53,7 +53,7 @@ def costs(app: zkv.App, monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, i
         return max(sum(one.get("committed", 0) for one in node["shards"].values()) for node in nodes)
 
     def ask(client: zkv.Client, *args: Any, **options: Any) -> Any:
-        counts["requests"] += 1
+        counts["requests"] += client is app.client  # a thread of an earlier test can still use another client
         return usual(client, *args, **options)
 
     usual, counts = zkv.Client.ask, {"requests": 0, "entries": -entries()}

@@ -10,6 +10,7 @@ from typing import TypeVar
 import pytest
 
 from zkv.core.shard.key_layout import WriteBatch
+from zkv.storage.disk_reserve import MEMTABLE_BYTES
 from zkv.storage.memory import MemoryEngine
 from zkv.storage.memtable import InlineExecutor, Memtable
 from zkv.storage.open_engine import open_engine
@@ -278,3 +279,20 @@ def test_scan_after_a_small_write_compares_few_keys() -> None:
     table.apply({Key(b"0101"): b"new", Key(b"0102"): None, Key(b"0103"): b"new"})
     assert [*table.scan(b"0100", b"0104")] == [(b"0100", b"old"), (b"0101", b"new"), (b"0103", b"new")]
     assert len(compared) < 100
+
+
+@pytest.mark.parametrize("value", [None, b"small", bytes(MEMTABLE_BYTES // 10)], ids=["deleted", "small", "large"])
+def test_row_cache_stays_bounded_under_writes_without_reads(value: bytes | None) -> None:
+    """With a light load, a follower writes many small memtables, and its reads can all hit the cache."""
+    rows = Memtable(MemoryEngine(), InlineExecutor(), generation_rows=100)
+    assert [rows.get(b"read%d" % number) for number in range(10)] == [None] * 10
+    keys = [b"%03d" % number for number in range(500)]
+    for key in keys:
+        rows.apply({key: value})
+        while rows.run_background_work(idle=True):
+            pass
+    cached = set(keys).difference(rows.not_in_memory(keys))
+    assert keys[-1] in cached
+    assert len(cached) <= 2 * 100
+    assert len(cached) * len(value or b"") <= 2 * MEMTABLE_BYTES
+    assert [rows.get(key) for key in keys] == [value] * len(keys)

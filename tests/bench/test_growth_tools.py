@@ -30,6 +30,7 @@ SMALL = {
     "life": ("DIRECTORY --rows 20000 --scale 0.05", ""),
     "many_collections": ("--collections 100", "growth"),
     "many_tenants": ("rest memory --tenants 100 --after 0 --seconds 1", " over "),
+    "memory": ("--minutes 0.1", "growth"),
     "migration": ("--documents 5000", ""),
     "million_documents": ("mongod . --documents 2500 --baseline 1250", " over "),
     "mongodb_import": ("mongod --documents 20000", ""),

@@ -19,11 +19,12 @@ def _tested(name: str, rule: str, breaks: str, edit: Edit, test: str) -> Mutant:
 
 
 FAULTS = (
-    _simulated(
+    _tested(
         "bound block takes a cached collection of any tenant",
         "101",
         "a late write reaches the next tenant of the name",
         Edit(_TENANCY, "tenant is None or tenant.admits(collection_ids.tenant_id_in(collection.id))", "True"),
+        "tests/documents/store/test_tenants.py",
     ),
     _tested(
         "new collection does not require its tenant row",
@@ -32,11 +33,12 @@ FAULTS = (
         Edit(_TENANCY, "site = Site(found.prefix, (found.check,))", "site = Site(found.prefix)"),
         "tests/documents/store/test_tenants.py",
     ),
-    _simulated(
+    _tested(
         "first write ignores its conflict",
         "102",
         "the document of the slower first write is lost",
         Edit(_STORE + "first_writes.py", "                return (result,)", "            return (result,)"),
+        "tests/client/models/test_first_writes.py",
     ),
     _simulated(
         "job is queued without a condition on its tenant row",
@@ -90,7 +92,7 @@ FAULTS = (
         Edit(_DROPS, "[CheckRange(prefix, after_prefix(prefix), len(rows), newest)]", "[]"),
         "tests/documents/store/test_tenant_drops.py",
     ),
-    _simulated(
+    _tested(
         "write leaves no expiry record",
         "106",
         "a document of a tenant never expires",
@@ -99,12 +101,14 @@ FAULTS = (
             "if collection.indexes and due_records.is_of_tenant(collection):",
             "if False:",
         ),
+        "tests/documents/store/test_upkeep.py",
     ),
-    _simulated(
+    _tested(
         "restore keeps its garbage mark",
         "107",
         "the upkeep deletes a restored tenant",
         Edit(_RESTORES, "[Delete(self._mark, self._mark_version)]", "[]"),
+        "tests/documents/store/test_tenant_restores.py",
     ),
     _tested(
         "switch does not require its garbage mark",

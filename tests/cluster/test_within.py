@@ -44,6 +44,10 @@ ARGUMENTS: dict[str, tuple] = {
     "drop_collection": ("visits",),
     "transact": (lambda database: database.visits.insert_one({}),),
     "mget": (["old"],),
+    "collation": ({"locale": "en"},),
+    "page": (10,),
+    "Tenants.create": ("new",),
+    **dict.fromkeys(["Tenants.drop", "Tenants.exists", "release_jobs"], ("acme",)),
 }
 HANDLE = re.compile(r"Collection|Database|Task|JobHandle|Cursor|Found")
 
@@ -72,13 +76,17 @@ async def filled(app: Any) -> list[Any]:
         return 1
 
     task, visits = app.task(plain), app.collection("visits", Visit, indexes=["room"])
-    cached = app.memoize(ttl_s=600, name="cached", group="name")(plain if isinstance(app, zkv.App) else awaited)
+    function = plain if isinstance(app, zkv.App) else awaited
+    cached = app.memoize(ttl_s=600, name="cached", group="name")(function)
+    of_tenant = app.memoize(ttl_s=600, name="of_tenant", group="name", per_tenant=True)(function)
     table = app.client.table("rooms", codec="json")
     await call(task.using(id="old", delay_s=600).enqueue, "old")
     await call(visits.insert_one, Visit(1))
     await call(cached, "old")
+    await call(of_tenant, "old")
     await call(table.put, "old", 1)
-    return [task, visits, app.collection("visits"), app.client.documents(app.name), app.queue("mail"), cached, table]
+    documents = [visits, app.collection("visits"), app.client.documents(app.name)]
+    return [task, *documents, app.queue("mail"), cached, of_tenant, app.tenants, table]
 
 
 @pytest.mark.slow
@@ -118,7 +126,9 @@ def test_no_method_writes_outside_the_transaction(zkv_client: zkv.Client, form: 
             await walk(root, (), await call(stored))
         await app.aio.client.close()
 
-    asyncio.run(walk_all())
+    zkv_client.app("clinic").tenants.create("acme")
+    with app.tenant("acme"):
+        asyncio.run(walk_all())
     assert {(zkv.JobHandle, ("job",)), (zkv.AsyncJobHandle, ("enqueue",))} <= seen
 
 

@@ -14,7 +14,7 @@ from zkv.core.shard.descriptor import ShardState
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.core.shard.merge.entries import MERGED_KEPT, Merge, PrepareMerge, encode
 from zkv.core.shard.merge.messages import MergeOutcome
-from zkv.core.snapshot.messages import SnapshotChunk, SnapshotCredit, SnapshotOffer
+from zkv.core.snapshot.messages import SnapshotBlock, SnapshotChunk, SnapshotCredit, SnapshotOffer
 from zkv.ids import NodeId, ReplicaId, ShardId
 
 TARGET = ShardId(9)
@@ -116,8 +116,8 @@ def test_merge_during_snapshot_makes_progress() -> None:
     def take(name: str, turn: Turn) -> None:
         """Acknowledge every chunk, as a remote member does."""
         for message in turn.effects.bulk.get((NodeId("n9"), 1), ()) if name == leader else ():
-            assert isinstance(message, SnapshotOffer | SnapshotChunk)
-            received = message.number + 1 if isinstance(message, SnapshotChunk) else 0
+            assert isinstance(message, SnapshotOffer | SnapshotChunk | SnapshotBlock)
+            received = 0 if isinstance(message, SnapshotOffer) else message.number + 1
             credits.append(SnapshotCredit(ReplicaId(99), hosted.replica.id, message.stream, received, received + 8))
 
     trio.watch = take

@@ -125,9 +125,8 @@ class Operator:
 
         self.start(f'PYTHONPATH={ROOT} exec python -c "{S3}"')
         settings = block("point-in-time.md", "LOCATION=", source).replace("BUCKET", "bucket")
-        site["zkv1"].run("cat > /etc/zkv/backups.env", f"{settings}AWS_ENDPOINT_URL=http://{OPERATOR}:9000\n")
-        site["zkv1"].run(f'/opt/zkv/bin/pip install "zkv[backup]"; {block("point-in-time.md", "enable", source)}')
-        site.run("for name in backups.env backup.key; do ssh zkv1 cat /etc/zkv/$name > zkv-cluster/$name; done")
+        site.run("cat > zkv-cluster/backups.env", f"{settings}AWS_ENDPOINT_URL=http://{OPERATOR}:9000\n")
+        site.run(f"{as_old} {block('point-in-time.md', 'enable', source)}")
         self.restart_app(source)
         self.backups_until_now()
 
@@ -205,7 +204,7 @@ def test_app_survives_routine_work_and_returns_after_a_total_loss(tmp_path: Path
     with empty_hosts(tmp_path, wheels=wheels) as site, ExitStack() as stack:
         step("build the wheels")
         extract_files(LAST_RELEASE, old, "zkv", "docs/operate", *PROJECT_FILES)
-        old_wheel = gather_wheels(old, "backup", wheels)
+        old_wheel = gather_wheels(old, "server", wheels)
         as_new = f"ZKV={gather_wheels(present_source(tmp_path / 'new'), 'server', wheels)};"
         operator = Operator(site, stack)
         step("set up the last release by its manual")

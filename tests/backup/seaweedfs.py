@@ -92,8 +92,13 @@ def _answers(port: int, method: str, path: str) -> bool:
 
 
 def _accepts_writes() -> bool:
+    """A new server can hold its second write for 15 s, while it adds volumes.
+
+    In a test, that write would time out and be repeated. Its first attempt could then bring back a deleted object.
+    """
     with suppress(OSError):
-        with open_location(f"s3://{BUCKET}/start/").writing("probe") as file:
-            file.write(bytes(100_000))
+        for name in ("first", "second"):
+            with open_location(f"s3://{BUCKET}/start/").writing(name) as file:
+                file.write(bytes(100_000))
         return True
     return False

@@ -49,6 +49,12 @@ EXPECTED = (
         {TOMBSTONES: 1},
         "A new leader passes the deleted leases in the expiry index, which forgets them only after SCAN_TOMBSTONES.",
     ),
+    Growth(
+        PAST,
+        ("idle minute",),
+        {TOMBSTONES: 1},
+        "The floor of the expiry index passes the deleted leases of the latest jobs once, when their time has come.",
+    ),
     Growth(STORED, STARTS, {ROWS: 0.03}, "A replica loads its sample, which has one of several hundred rows."),
 )
 

@@ -58,7 +58,7 @@ def _compiled_release(commit: str) -> Path:
             shutil.rmtree(partial, ignore_errors=True)  # an interrupted run has left it
             extract_files(commit, partial, "zkv")
             if commit == RELEASES["0.5.0"]:  # it requires an older typer
-                install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", partial]
+                install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", str(partial)]
                 subprocess.run([*install, "typer>=0.28,<0.29"], check=True)
             subprocess.run([sys.executable, "-m", "compileall", "-q", partial], check=True)
             partial.rename(target)

@@ -65,9 +65,8 @@ class Tenants(Load):
     async def prepare(self) -> None:
         """Create three tenants without collections, and start a worker."""
         lease_s = _LEASE_S * self._slowness
-        skips_ticks = (
-            self._slowness > 1
-        )  # a slow worker cannot run the job of each tick, so its backlog would only grow
+        # A slow worker cannot run the job of each tick, so its backlog would only grow.
+        skips_ticks = self._slowness > 1
         self._processes = [
             Billing(client.app(self.app), self._records, lease_s=lease_s, cron=self._cron, skips_ticks=skips_ticks)
             for client in self._clients

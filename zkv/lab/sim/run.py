@@ -17,6 +17,7 @@ from zkv.lab.sim.backups import BackupLoad, check_backups
 from zkv.lab.sim.checkers.convergence import unconverged
 from zkv.lab.sim.checkers.gathered_leaders import GatheringChecker
 from zkv.lab.sim.crossed.run import CrossedRun
+from zkv.lab.sim.deposed_leader import DeposedLeaders
 from zkv.lab.sim.distance import check_bulk_rows, draw_link
 from zkv.lab.sim.environment.world import MS, SECOND, InvariantViolation, World, describe_error
 from zkv.lab.sim.faults.availability import STABLE_US, AvailabilityScenario, AvailabilityTest, draw_tests
@@ -33,7 +34,6 @@ from zkv.lab.sim.faults.cluster_changes import (
 )
 from zkv.lab.sim.faults.conflicting_admin import with_conflicting_admin
 from zkv.lab.sim.faults.coordinator_group import with_coordinator_group
-from zkv.lab.sim.faults.deposed_leader import DeposedLeaders
 from zkv.lab.sim.faults.holders import HolderFaults, with_caches
 from zkv.lab.sim.faults.injector import FaultInjector
 from zkv.lab.sim.faults.swarm import BACKUPS, DEPOSED_LEADER, draw, small_limits

@@ -1,8 +1,9 @@
 """A rolling upgrade from the last release by the manual, under writes: `python -m tools.growth.rolling_upgrade`.
 
 Three coordinators, three nodes and two gateways of that release get 2 GB, half of it with long TTLs. Then each process
-restarts with this release. Meanwhile a Python client and a MongoDB driver write, rows with short TTLs expire, and a
-worker of each release serves one queue. No write may be refused. At the end, each row, TTL and job is checked.
+restarts with this release. Meanwhile a Python client and a MongoDB driver write, rows with short TTLs expire, and an
+app of each release places orders. Workers of both releases serve that app and a plain queue. No write may be refused.
+At the end, each row, TTL, order and job is checked.
 """
 
 import argparse
@@ -12,6 +13,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -22,6 +24,7 @@ import zkv
 from tests.cluster.released_cluster import GATEWAYS, LAST_RELEASE, ROOT, Load, ReleasedCluster, extract_release
 from tests.cluster.waits import wait_until
 from tools.criteria import report
+from tools.growth import upgrade_app
 from zkv.core.client import operations as ops
 from zkv.testing.gateway import replica_set_uri
 
@@ -30,14 +33,6 @@ _LONG_TTL_S = 86_400
 _LATE_S_MAX = 60  # by how much failovers may extend a TTL
 _SHORT_TTLS_S = (1, 3, 10, 30)
 _ZKV = (sys.executable, "-m", "zkv")
-
-app = zkv.App("upgraded")
-
-
-@app.task
-def double(number: int) -> int:
-    """The task that runs after the upgrade."""
-    return 2 * number
 
 
 class Batches:
@@ -132,11 +127,48 @@ class Jobs:
         return sum(count != b"1" for count in counts.values())
 
 
+class Orders:
+    """The numbered orders of `upgrade_app`. Its programs take turns, so each drops the count that the other cached."""
+
+    def __init__(self, programs: list[subprocess.Popen[str]]) -> None:
+        self.placed = 0
+        self._programs = programs
+
+    def place(self) -> None:
+        """Place the next order. Raises AssertionError if it is refused, or if the count is stale."""
+        program = self._programs[self.placed % len(self._programs)]
+        assert program.stdin
+        assert program.stdout
+        print(self.placed, file=program.stdin, flush=True)
+        count = program.stdout.readline()
+        assert count, "a program of the app has ended"
+        self.placed += 1
+        assert int(count) == self.placed, f"the cached count is {int(count)} after {self.placed} orders"
+
+    def results(self) -> dict[str, bool]:
+        """Wait for the last job. Returns each result, and whether it meets its target."""
+        with upgrade_app.app.client:
+            orders = upgrade_app.orders
+            wait_until(lambda: not orders.count_documents({"confirmed_by": []}), "all orders end", within_s=_WAIT_S)
+            stored = list(orders.find(sort=[("number", 1)]))
+        wrong = sum(len(order.confirmed_by) != 1 for order in stored)
+        pairs = Counter(f"{order.placed_by} and {order.confirmed_by[0]}" for order in stored)
+        return {
+            f"orders: {len(stored):,} of {self.placed:,}": [one.number for one in stored] == list(range(self.placed)),
+            f"orders not confirmed once: {wrong}; by the releases of app and worker: {dict(pairs)}": not wrong,
+        }
+
+
+def start_in(directory: Path, *command: str, pipe: int | None = None) -> subprocess.Popen[str]:
+    """Start a program, whose processes all import the package `zkv` of this directory."""
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    return subprocess.Popen(command, cwd=directory, env=environment, stdin=pipe, stdout=pipe, text=True)
+
+
 @contextmanager
-def worker(directory: Path) -> Iterator[None]:
-    """Run a worker, whose processes all import the package `zkv` of this directory."""
-    command = [*_ZKV, "worker", "tools.growth.upgrade_job:count", "--queue", "upgrade"]
-    with subprocess.Popen(command, cwd=directory, env=os.environ | {"PYTHONPATH": str(ROOT)}) as process:
+def worker(directory: Path, *arguments: str) -> Iterator[None]:
+    """Run a worker of the release in this directory."""
+    with start_in(directory, *_ZKV, "worker", *arguments) as process:
         try:
             yield
         finally:
@@ -164,14 +196,6 @@ def upgrade_all(cluster: ReleasedCluster, bulk: Batches, missed_mb: int, wait_fo
     wait_for_loads()
 
 
-def run_task() -> bool:
-    """Return whether a worker runs the task of a new app."""
-    with app.client:
-        job = double.enqueue(21)
-        run_command("worker", "tools.growth.rolling_upgrade", "--burst")
-        return bool(job.result(timeout_s=_WAIT_S) == double(21))
-
-
 def measure(stack: ExitStack, cluster: ReleasedCluster, mb: int, missed_mb: int) -> dict[str, bool]:
     """Fill and upgrade the cluster. Returns each result, and whether it meets its target."""
     client = stack.enter_context(cluster.client())
@@ -182,10 +206,14 @@ def measure(stack: ExitStack, cluster: ReleasedCluster, mb: int, missed_mb: int)
     notes = stack.enter_context(pymongo.MongoClient[dict[str, object]](url)).upgrade.notes
     bulk.write(mb, _WAIT_S)
     run_command("health", "--wait", str(_WAIT_S))
-    stack.enter_context(worker(cluster.code))
-    stack.enter_context(worker(ROOT))
-    inserts = Load(lambda: notes.insert_one({}))
-    loads = [inserts, Load(small.write), Load(expiring.write, 0.1), Load(jobs.put, 0.1)]
+    programs = []
+    for release in (cluster.code, ROOT):
+        stack.enter_context(worker(release, "tools.growth.upgrade_job:count", "--queue", "upgrade"))
+        stack.enter_context(worker(release, upgrade_app.__name__))
+        program = start_in(release, sys.executable, "-m", upgrade_app.__name__, pipe=subprocess.PIPE)
+        programs.append(stack.enter_context(program))
+    inserts, orders = Load(lambda: notes.insert_one({})), Orders(programs)
+    loads = [inserts, Load(small.write), Load(expiring.write, 0.1), Load(jobs.put, 0.1), Load(orders.place, 0.1)]
 
     def wait_for_loads() -> None:
         for load in loads:
@@ -207,7 +235,7 @@ def measure(stack: ExitStack, cluster: ReleasedCluster, mb: int, missed_mb: int)
         f"rows with a wrong value or TTL: {wrong} ({batches})": not wrong,
         f"{len(late_s):,} short TTLs expired {min(late_s):.3f} to {max(late_s):.1f} s late": min(late_s) >= 0,
         f"jobs not counted once: {miscounted} of {jobs.queued:,}; by release: {jobs.by_release()}": not miscounted,
-        "the task of an app returns its result": run_task(),
+        **orders.results(),
     }
 
 

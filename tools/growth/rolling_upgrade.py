@@ -26,11 +26,13 @@ from tests.cluster.waits import wait_until
 from tools.criteria import report
 from tools.growth import upgrade_app
 from zkv.core.client import operations as ops
+from zkv.lab.checkers.expiry import ROUNDING_NS
 from zkv.testing.gateway import replica_set_uri
 
 _WAIT_S = 600
 _LONG_TTL_S = 86_400
 _LATE_S_MAX = 60  # by how much failovers may extend a TTL
+_ROUNDING_S = ROUNDING_NS / 1e9
 _SHORT_TTLS_S = (1, 3, 10, 30)
 _ZKV = (sys.executable, "-m", "zkv")
 
@@ -66,7 +68,7 @@ class Batches:
         if number % 2 == 0:
             return ttl_s is None
         age_s = time.monotonic() - self.sent_s[number]
-        return ttl_s is not None and _LONG_TTL_S - age_s <= ttl_s <= _LONG_TTL_S + _LATE_S_MAX
+        return ttl_s is not None and _LONG_TTL_S - age_s - _ROUNDING_S <= ttl_s <= _LONG_TTL_S + _LATE_S_MAX
 
     def _batch(self, number: int) -> dict[bytes, bytes]:
         source = random.Random(f"{self._value_bytes} {number}")
@@ -229,11 +231,12 @@ def measure(stack: ExitStack, cluster: ReleasedCluster, mb: int, missed_mb: int)
     refused, late_s = [error for load in loads for error in load.errors], expiring.late_s
     wrong, documents = bulk.count_wrong() + small.count_wrong(), len(list(notes.find()))
     miscounted, batches = jobs.count_wrong(), f"{len(bulk.sent_s):,} batches of 1 MB, {len(small.sent_s):,} small ones"
+    is_early = min(late_s) < -_ROUNDING_S
     return {
         f"refused writes: {refused or 0}": not refused,
         f"documents: {documents:,} of {inserts.done:,}": documents == inserts.done,
         f"rows with a wrong value or TTL: {wrong} ({batches})": not wrong,
-        f"{len(late_s):,} short TTLs expired {min(late_s):.3f} to {max(late_s):.1f} s late": min(late_s) >= 0,
+        f"{len(late_s):,} short TTLs expired {min(late_s):.3f} to {max(late_s):.1f} s late": not is_early,
         f"jobs not counted once: {miscounted} of {jobs.queued:,}; by release: {jobs.by_release()}": not miscounted,
         **orders.results(),
     }

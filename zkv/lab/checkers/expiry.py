@@ -11,7 +11,7 @@ import msgspec
 from zkv.errors import Effect
 from zkv.lab.checkers.verdict import Evidence, Status
 
-_ROUNDING_NS = 5_000_000  # the clocks of shards count milliseconds
+ROUNDING_NS = 5_000_000  # the clocks of shards count milliseconds
 
 
 class Hold(msgspec.Struct, tag=True):
@@ -77,7 +77,7 @@ def lock_findings(holds: Sequence[Hold]) -> Iterator[Evidence]:
 def _held_until_ns(hold: Hold) -> int:
     """Return a time before which no later holder can have acquired the lock."""
     renewed_ns = max(hold.began_ns, hold.confirmed_ns)
-    return renewed_ns + (max(0, hold.ttl_ms * 1_000_000 - _ROUNDING_NS) if hold.is_abandoned else 0)
+    return renewed_ns + (max(0, hold.ttl_ms * 1_000_000 - ROUNDING_NS) if hold.is_abandoned else 0)
 
 
 def row_findings(rows: Sequence[ExpiringRow]) -> Iterator[Evidence]:
@@ -97,7 +97,7 @@ def row_findings(rows: Sequence[ExpiringRow]) -> Iterator[Evidence]:
 
 
 def _ended_early(ended_ns: int, began_ns: int, ttl_ms: int) -> bool:
-    return ended_ns < began_ns + ttl_ms * 1_000_000 - _ROUNDING_NS
+    return ended_ns < began_ns + ttl_ms * 1_000_000 - ROUNDING_NS
 
 
 def _violation(key: str, what: str) -> Evidence:

@@ -49,10 +49,12 @@ class MixedTransactions:
         self._client = client
         self._rng = world.rng(f"mixed transactions {client.name}")
         self._open = 0
+        self._may_crash = True
         self.schedule = Schedule(world, self._rng, pause_us, self._next)
 
     def read_all(self) -> None:
         """Start a transaction that reads all registers and ranges, for the final check. It does not wait for it."""
+        self._may_crash = False
         self._begin(REGISTERS, RANGES, None, _FINAL_MS)
 
     def _next(self) -> None:
@@ -189,7 +191,7 @@ class MixedTransactions:
             value = transaction.writes[new] = transaction.name.encode()
             buffer.write(table, PutIf(new[1], value, 0))
         self._client.send_admin(buffer.commit(), limit_ms, partial(self._end, transaction))
-        if self._rng.random() < _CRASH:
+        if self._rng.random() < _CRASH and self._may_crash:
             self._world.after(self._rng.randrange(5 * MS), self._client.crash)
 
 

@@ -52,7 +52,7 @@ EXPECTED = (
     Growth(
         PAST,
         ("idle minute",),
-        {TOMBSTONES: 1},
+        {TOMBSTONES: 0.5},
         "The floor of the expiry index passes the deleted leases of the latest jobs once, when their time has come.",
     ),
     Growth(STORED, STARTS, {ROWS: 0.03}, "A replica loads its sample, which has one of several hundred rows."),

@@ -155,9 +155,11 @@ class Orders:
             stored = list(orders.find(sort=[("number", 1)]))
         wrong = sum(len(order.confirmed_by) != 1 for order in stored)
         pairs = Counter(f"{order.placed_by} and {order.confirmed_by[0]}" for order in stored)
+        has_all_pairs = len(pairs) == len(self._programs) ** 2
         return {
             f"orders: {len(stored):,} of {self.placed:,}": [one.number for one in stored] == list(range(self.placed)),
-            f"orders not confirmed once: {wrong}; by the releases of app and worker: {dict(pairs)}": not wrong,
+            f"orders not confirmed once: {wrong}": not wrong,
+            f"orders by the releases of app and worker: {dict(pairs)}": has_all_pairs,
         }
 
 

@@ -1,8 +1,8 @@
-"""The memory of each process levels off under a mixed load: `python -m tools.growth.memory`. Linux only.
+"""The memory of each server levels off under a mixed load: `python -m tools.growth.memory`. Linux only.
 
 The load is an app with tenants and a worker, clients of Redis, MongoDB and HTTP, a change stream and an open console.
 Keys, documents and connections are new all the time, so that every cache fills. But they expire or are deleted, so the
-live data stays small. In the last quarter of the run, no process may need much more memory than before.
+live data stays small. In the last quarter of the run, no server may need much more memory than before.
 
 The default block cache follows the machine, and can take hours to fill. So the targets leave out what it holds.
 """

@@ -115,7 +115,7 @@ _CALLED: Final = (
     *("core/client/paging.py", "core/client/read_views/reading.py"),  # their heirs are iterators
     "core/client/scan.py",
     "core/client/several_shards.py",  # a compiled heir of an interpreted exception crashes the garbage collector
-    "core/client/transactions/open_snapshot.py",
+    *("core/client/transactions/open_snapshot.py", "core/client/transactions/transaction.py"),
     "net/keys.py",
     "net/machine.py",
     # These inherit from classes that are not compiled.

@@ -66,6 +66,21 @@ def test_no_compiled_module_reads_frames():
     assert [name for name in all_compilable() if reads_frames.search((wheels.TREE / name).read_text())] == []
 
 
+def test_no_compiled_class_is_declared_as_weakly_referenced():
+    """A weak reference to an instance of a compiled class raises TypeError."""
+    weak = re.compile(r"\b(?:ref|WeakSet|WeakKeyDictionary)\[([\w |]+)|\bWeakValueDictionary\[\w+, ([\w |]+)")
+    compiled = {name.removesuffix(".py").replace("/", ".") for name in all_compilable()}
+    found = {}
+    for path in (wheels.TREE / "zkv").rglob("*.py"):
+        text = path.read_text()
+        for types in weak.findall(text) if "weakref" in text else ():
+            module = importlib.import_module(".".join(path.relative_to(wheels.TREE).with_suffix("").parts))
+            classes = [vars(module).get(name) for name in re.findall(r"\w+", " ".join(types))]
+            found |= {one.__name__: one.__module__ for one in classes if isinstance(one, type)}
+    assert "TransactionBuffer" in found
+    assert [name for name, module in found.items() if module in compiled] == []
+
+
 def test_hot_modules_are_compiled():
     """One interpreted heir of a class silently takes the module of that class, and its other heirs, off the list."""
     hot = {"core/client/request", "core/client/router", "core/client/shortcut", "core/client/cache/read_cache"}

@@ -12,6 +12,8 @@ from zkv.core.formats import apps, tenants
 from zkv.core.node.stats import tenant_use
 from zkv.core.raft.replica import Role
 
+pytestmark = pytest.mark.interpreted  # compiled code accepts no stand-in for a node
+
 A, B, OTHER = "a" * 16, "b" * 16, "c" * 16
 FIRST, LAST = apps.partition("billing", 0), apps.partition("billing", 63)
 KEYS = {

@@ -143,6 +143,7 @@ def test_checkpoint_thresholds_differ_between_stores(tmp_path: Path) -> None:
     assert all(int(0.6 * largest) <= threshold <= largest for threshold in thresholds)
 
 
+@pytest.mark.interpreted
 def test_checkpoints_continue_under_constant_load(tmp_path: Path) -> None:
     """Each turn has a batch, and each batch is in flight until the next turn."""
     store = Store(tmp_path / "n1", name="n1", role="node", engine="rocksdb", threaded=True)
@@ -165,6 +166,7 @@ def test_checkpoints_continue_under_constant_load(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("has_space", [True, False])
+@pytest.mark.interpreted
 def test_batch_is_written_only_if_its_checkpoint_fails(tmp_path: Path, has_space: bool) -> None:
     """The batch has entry 4 of an old leader, and then entry 2 of a new one. The checkpoint ends with the latter."""
     old = tuple(Entry(index=index, term=1, kind=EntryKind.NOOP, payload=b"") for index in (2, 3, 4))

@@ -16,6 +16,7 @@ from zkv.errors import NoSuchTable, Overloaded, SnapshotGone, Timeout, Unavailab
 from zkv.lab.sim.backups import Files, State, read_cluster
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.coverage import Place, Shard
+from zkv.lab.sim.crossed.native.memoized import MEMO_PREFIXES
 from zkv.lab.sim.crossed.scene import Scene
 from zkv.lab.sim.direct_reads import compare_direct_reads
 from zkv.lab.sim.environment.world import MS, InvariantViolation
@@ -23,7 +24,6 @@ from zkv.lab.sim.environment.world import MS, InvariantViolation
 _EVERY_MS: Final = 1_000
 _KEEP_MS: Final = 3_600_000
 _COMPARED_TTL_MS: Final = 600_000  # a shorter TTL may be that of a lease, which is renewed without a new version
-_RENEWED_TABLE: Final = keys.TABLE  # its garbage collection sets long TTLs, also without a new version
 _ROUNDING_MS: Final = 20
 _RETRY_S: Final = 0.1
 _EXPECTED: Final = (Timeout, Unavailable, Overloaded, NoSuchTable, SnapshotGone, ValueReplaced)
@@ -101,7 +101,7 @@ class Points:
             found, row = restored.get((table, key)), later[table, key]
             if found is None or found.value != row.value:
                 raise InvariantViolation(f"a restore has {found} for {key!r} of {table}, but the shard had {row}")
-            is_compared = row.ttl_ms > _COMPARED_TTL_MS and table != _RENEWED_TABLE
+            is_compared = row.ttl_ms > _COMPARED_TTL_MS and not _has_long_renewals(table, key)
             is_short = found.ttl_ms < row.ttl_ms - _ROUNDING_MS
             is_long = has_steady_clocks and found.ttl_ms > row.ttl_ms + elapsed_ms + _ROUNDING_MS
             if is_compared and (is_short or is_long):
@@ -110,6 +110,11 @@ class Points:
                     f"but at most {elapsed_ms} ms after the point it had {row.ttl_ms} ms"
                 )
         return later
+
+
+def _has_long_renewals(table: str, key: bytes) -> bool:
+    """Whether the row can get a long TTL without a new version, as garbage and the generations of a cache do."""
+    return table == keys.TABLE or key.startswith(MEMO_PREFIXES)
 
 
 def _check_direct_reads(rng: Random) -> Steps[None]:

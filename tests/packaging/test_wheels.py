@@ -110,7 +110,8 @@ def compiled_build():
 @pytest.mark.timeout(1_800)
 @pytest.mark.usefixtures("compiled_build")
 @pytest.mark.parametrize(
-    "suite", ["core", "conformance", "scenarios", "documents/store", "gateway/redis", "gateway/mongo", "gateway/http"]
+    "suite",
+    ["core", "conformance", "scenarios", "client", "documents/store", "gateway/redis", "gateway/mongo", "gateway/http"],
 )
 def test_compiled_build_passes(suite):
     subprocess.run([wheels.TREE / "bin/test", "--compiled", f"tests/{suite}", "-p", "no:cacheprovider"], check=True)

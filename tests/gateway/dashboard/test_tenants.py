@@ -164,6 +164,12 @@ def test_page_with_10_000_tenants(cluster: Cluster, shop: zkv.App, browser: Any)
         page.find("#tenant h2", SHOWN)
         return page
 
+    def return_to_tenant(page: Page) -> None:
+        """The page first shows what it had, and then replaces that."""
+        earlier = browser.find_element("css selector", "#tenant h2")
+        page.find("#to-tenants").click()
+        wait_until(lambda: page.all("#tenant h2")[:1] not in ([], [earlier]), "the tenant is read again")
+
     page = open_odd("reader")
     page.find("#more-tenants", "More").click()
     page.find("#tenant-progress", "100 tenants so far")
@@ -178,7 +184,7 @@ def test_page_with_10_000_tenants(cluster: Cluster, shop: zkv.App, browser: Any)
     page.find("#detail", "onerror")
     page.find("#read-only")
     assert page.all("#new, #follow") == page.all("#detail button", "Delete") == page.all("#detail button", "Save") == []
-    page.find("#to-tenants").click()
+    return_to_tenant(page)
     page.find("#tenant a", "tasks:default").click()
     page.find("#job-progress", "2 jobs")
     assert page.all("#job-actions button, #job-list .actions button") == []
@@ -189,7 +195,7 @@ def test_page_with_10_000_tenants(cluster: Cluster, shop: zkv.App, browser: Any)
     page.find("#items a", "onerror").click()
     page.delete("#detail button", "Delete")
     page.find("#collection-totals", "29 documents")
-    page.find("#to-tenants").click()
+    return_to_tenant(page)
     page.find("#tenant a", "remind").click()
     page.find("#job-actions button", "Cancel all").click()
     page.find("dialog p", f"of the tenant {SHOWN}")

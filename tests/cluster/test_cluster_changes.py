@@ -46,7 +46,9 @@ def test_adding_and_removing_two_nodes_fails_no_request(cluster: Cluster) -> Non
     load.start()
     with cluster.client() as client:
         cluster.start("node5", "node6")
-        wait_until(lambda: replica_count(client, "node5") == replica_count(client, "node6") == 6, "both have replicas")
+        # The first table has 6 or 12 shards, depending on whether the fourth node has joined before its creation.
+        share = 3 * len(client.shard_map().shards) // 6
+        wait_until(lambda: replica_count(client, "node5") == replica_count(client, "node6") == share, "both are filled")
         wait_until(lambda: has_no_operators(client), "no operator is running")
         for name in ("node5", "node6"):
             change_node(client, name, "drain")

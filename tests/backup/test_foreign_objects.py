@@ -25,6 +25,7 @@ OTHER_LOG = PointName(2_000, "notes.zkv", "0" * 16, NO_PARENT, 5_000).file
         ("a b+ü/c/", "/a"),
     ],
 )
+@pytest.mark.slow
 def test_backups_are_listed_and_pruned_beside_a_foreign_object(
     mock_s3: MockS3,  # noqa: F811
     root: str,

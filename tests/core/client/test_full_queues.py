@@ -65,6 +65,7 @@ def fail_once(queue: WorkQueue[Any], done: list[Any]) -> Steps[None]:
         done += [queue.value_of(job)] * (job.record.attempts - 1)
 
 
+@pytest.mark.slow
 def test_workers_retry_renew_and_wait_in_line(site: Site, table: str, fill) -> None:
     queue, done = site.queue(table=table), list[int]()
     site.put(queue, range(6))

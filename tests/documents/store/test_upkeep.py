@@ -217,6 +217,7 @@ def with_documents(namespace: Namespace) -> Kept:
 
 @BOTH
 @pytest.mark.parametrize("command", ["drop", "drop of an index", "build", "$out"])
+@pytest.mark.slow
 def test_a_worker_cleans_up_after_a_client_that_stops_at_any_step(namespace: Namespace, command: str) -> None:
     def begin(shop: Kept) -> Any:
         if command == "drop":

@@ -310,6 +310,7 @@ def replace_people(shop: Secured, way: str) -> None:
 
 @pytest.mark.parametrize("way", ["drop", "rename", "replace"])
 @pytest.mark.parametrize("has_others", [False, True])
+@pytest.mark.slow
 def test_no_stream_from_a_ping_passes_a_later_drop_in_a_shard_that_lags(shop, monkeypatch, has_others, way):
     shop.insert("shop.pets", {"_id": 0})
     shop.gateways[0].replica_set.has_others = has_others
@@ -338,6 +339,7 @@ def test_a_stream_from_a_ping_begins_in_a_new_collection_long_after_a_drop(shop,
 
 @pytest.mark.parametrize("way", ["drop", "rename", "replace"])
 @pytest.mark.parametrize("reader", [0, 1])
+@pytest.mark.slow
 def test_a_stream_from_a_ping_begins_after_a_drop_that_an_opened_stream_has_seen(shop, way, reader):
     shop.insert("shop.pets", {"_id": 0})
     shop.ok("admin", {"aggregate": "pets", "pipeline": [{"$changeStream": {}}], "cursor": {}})

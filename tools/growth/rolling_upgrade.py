@@ -138,7 +138,8 @@ class Orders:
 
     def place(self) -> None:
         """Place the next order. Raises AssertionError if it is refused, or if the count is stale."""
-        program = self._programs[self.placed % len(self._programs)]
+        turn = self.placed // 2  # idle workers take turns too, so with single orders each would serve one program
+        program = self._programs[turn % len(self._programs)]
         assert program.stdin
         assert program.stdout
         print(self.placed, file=program.stdin, flush=True)

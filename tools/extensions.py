@@ -45,7 +45,7 @@ HOT_IN_REDIS: Final = (
 )
 # Parts of these that do not run for each request.
 _COLD: Final = re.compile(
-    r"node/merge/|/(changefeeds|users|read_views|migrations)/|^zkv/client/async_(?!io)"
+    r"node/merge/|/(changefeeds|users|read_views|migrations)/|^zkv/client/(async_|\w+/aio\.py)"
     r"|/(absent_indexes|default_address|tasks/inventory|unserved_ttl)\.py"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|probes|readiness|reloads)\.py"
     r"|/tasks/(bulk|listing|pauses|selection|stored_job)\.py"
@@ -69,7 +69,7 @@ _WITH_ASYNCIO: Final = ("zkv/lab/sim/gateways", "zkv/lab/sim/crossed")  # they h
 _MODELS: Final = "zkv/client/models"  # it takes any values from callers, and has an heir of `list`
 # These take any values from callers, read their frames, make methods, or inherit from classes that are not compiled.
 _TENANTS: Final = (
-    *("zkv/client/tenants/", "zkv/client/per_tenant_", "zkv/core/client/memo_tenants.py"),
+    *("zkv/client/tenants/", "zkv/client/memoize/per_tenant.py", "zkv/core/client/memo_tenants.py"),
     *("zkv/core/client/tenants/", "zkv/core/client/tasks/of_tenants/", "zkv/core/client/tasks/tenant_jobs.py"),
 )
 # Not compiled: instances of these classes are weakly referenced, or the modules take values from callers and report a
@@ -77,17 +77,18 @@ _TENANTS: Final = (
 _CALLED: Final = (
     "client/aio.py",
     "client/arguments.py",
-    "client/slow_query_log.py",  # it reads the frames of its callers
+    "client/documents/slow_query_log.py",  # it reads the frames of its callers
     "client/unawaited_writes.py",  # it makes methods
-    "client/async_metering.py",  # inherits from a class that is not compiled
-    *("core/client/calls.py", "client/client.py", "client/documents.py"),  # they make methods
+    "client/documents/async_metering.py",  # inherits from a class that is not compiled
+    *("core/client/calls.py", "client/client.py", "client/documents/blocking.py"),  # they make methods
     "client/shared_methods.py",  # it makes methods
-    *("client/leases.py", "client/locks.py", "client/async_locks.py", "client/renewal.py", "client/runners.py"),
-    *("client/transaction.py", "client/async_transaction.py", "core/client/transactions/writes.py"),
-    *("client/pipeline.py", "client/same_cluster.py"),
+    *("locks/leases.py", "locks/blocking.py", "locks/aio.py", "client/renewal.py", "client/runners.py"),
+    *("transactions/blocking.py", "transactions/aio.py", "core/client/transactions/writes.py"),
+    *("client/pipeline.py", "client/transactions/same_cluster.py"),
     *(f"zkv/client/tasks/{name}.py" for name in ("decorators", "definitions", "handles", "running_job", "task")),
-    *("client/tasks/tracing.py", "client/tasks/unset_fields.py", "client/job_log.py"),
-    *("client/tables.py", "client/queues.py", "client/codecs.py", "client/lock_rules.py"),  # jobs inherit from the last
+    *("client/tasks/tracing.py", "client/tasks/unset_fields.py", "client/queues/job_log.py"),
+    *("client/tables.py", "client/tables/blocking.py", "client/queues/blocking.py", "client/codecs.py"),
+    "client/lock_rules.py",  # jobs inherit from it
     *(f"client/queues/{name}.py" for name in ("claims", "endings", "held_job", "queue", "rows", "settings")),
     *(f"client/queues/{name}.py" for name in ("dispatcher", "due_jobs", "plain_source", "source", "task_rows")),
     *(
@@ -96,9 +97,10 @@ _CALLED: Final = (
     ),
     *(f"core/client/tasks/{name}.py" for name in ("changed_limits", "cluster_time", "dates", "queue_source")),
     *("client/concurrent_steps.py", "client/queues/read_ahead.py"),
-    *("client/app.py", "client/app_connections.py", "client/app_start.py", "client/declared_models.py"),
-    *("client/lazy.py", "client/memoized.py", "client/memo_keys.py", "client/memo_entry.py"),
-    *("client/memo_groups.py", "client/group_keys.py", "client/memo_labels.py", "client/memo_forwarding.py"),
+    *("client/app.py", "client/app_connections.py", "client/app_start.py", "documents/declared_models.py"),
+    *("client/lazy.py", "client/memo_entry.py", "client/memo_groups.py"),
+    *(f"client/memoize/{name}.py" for name in ("memoized", "keys", "group_keys", "labels", "forwarding")),
+    *(f"client/memoize/{name}.py" for name in ("arguments", "names", "signatures")),
     "client/files.py",
     *("client/tasks/declared_fields.py", "client/tasks/keys.py"),
     "client/tasks/dropped_fields.py",  # it has an heir of `str`
@@ -110,7 +112,7 @@ _CALLED: Final = (
     "core/client/admin.py",
     "core/client/durations.py",
     *(f"core/client/codec_{name}.py" for name in ("diagnosis", "hooks", "shortcuts", "types", "validation")),
-    *("core/client/object_state.py", "client/memo_arguments.py", "client/memo_names.py", "client/memo_signatures.py"),
+    "core/client/object_state.py",
     "core/client/changefeeds/cursor.py",
     *("core/client/paging.py", "core/client/read_views/reading.py"),  # their heirs are iterators
     "core/client/scan.py",

@@ -52,36 +52,36 @@ if TYPE_CHECKING:
     from zkv.client.aio import AsyncClient, connect_async
     from zkv.client.app import App
     from zkv.client.async_app import AsyncApp
-    from zkv.client.async_documents import AsyncCollection, AsyncDatabase, AsyncDocumentCursor, AsyncFoundDocuments
-    from zkv.client.async_locks import AsyncLock
-    from zkv.client.async_queues import AsyncJob, AsyncQueue, AsyncQueueTransaction
-    from zkv.client.async_tables import AsyncTable, AsyncTableScan, AsyncTableTransaction, AsyncTableWatch
-    from zkv.client.async_transaction import AsyncTransaction
     from zkv.client.client import Client, connect
-    from zkv.client.documents import Collection, Database, DocumentCursor, FoundDocuments
+    from zkv.client.documents.aio import AsyncCollection, AsyncDatabase, AsyncDocumentCursor, AsyncFoundDocuments
+    from zkv.client.documents.blocking import Collection, Database, DocumentCursor, FoundDocuments
     from zkv.client.files import AsyncValueReader, AsyncValueWriter, ValueReader, ValueWriter
     from zkv.client.future import ResultFuture
     from zkv.client.iterators import AsyncChangeIterator, ChangeIterator
     from zkv.client.lazy import AsyncLazyClient, LazyClient
-    from zkv.client.leases import AsyncLease, Lease
-    from zkv.client.locks import Lock
-    from zkv.client.memoized import AsyncMemoized, Memoized, MemoizedTransaction
+    from zkv.client.locks.aio import AsyncLock
+    from zkv.client.locks.blocking import Lock
+    from zkv.client.locks.leases import AsyncLease, Lease
+    from zkv.client.memoize.memoized import AsyncMemoized, Memoized, MemoizedTransaction
     from zkv.client.migrations.report import MigrationFinding, MigrationReport
     from zkv.client.models.aio import AsyncFoundModels, AsyncPipelineResults, AsyncTypedCollection
     from zkv.client.models.blocking import FoundModels, PipelineResults, TypedCollection
     from zkv.client.models.indexes import Index
     from zkv.client.pipeline import Pipeline
-    from zkv.client.queues import Job, Queue, QueueTransaction
+    from zkv.client.queues.aio import AsyncJob, AsyncQueue, AsyncQueueTransaction
+    from zkv.client.queues.blocking import Job, Queue, QueueTransaction
     from zkv.client.scan_iterators import AsyncScanIterator, ScanIterator
-    from zkv.client.snapshots import AsyncSnapshot, Snapshot
-    from zkv.client.tables import Table, TableScan, TableTransaction, TableWatch
+    from zkv.client.tables.aio import AsyncTable, AsyncTableScan, AsyncTableTransaction, AsyncTableWatch
+    from zkv.client.tables.blocking import Table, TableScan, TableTransaction, TableWatch
     from zkv.client.tasks.handles import AsyncJobHandle, JobHandle
     from zkv.client.tasks.running_job import RunningJob, current_job
     from zkv.client.tasks.selection import AsyncJobSelection, JobSelection
     from zkv.client.tasks.task import AsyncTask, Task
     from zkv.client.tenant_directory import AsyncTenants, Tenants
     from zkv.client.tenants.context import TenantBlock
-    from zkv.client.transaction import Transaction
+    from zkv.client.transactions.aio import AsyncTransaction
+    from zkv.client.transactions.blocking import Transaction
+    from zkv.client.transactions.snapshots import AsyncSnapshot, Snapshot
     from zkv.core.access.rules import AccessRules
     from zkv.core.client import operations as requests
     from zkv.core.client.cache.read_cache import CacheStatistics
@@ -245,36 +245,36 @@ _NAMES: Final = {
     "zkv.client.aio": ("AsyncClient", "connect_async"),
     "zkv.client.app": ("App",),
     "zkv.client.async_app": ("AsyncApp",),
-    "zkv.client.async_documents": ("AsyncCollection", "AsyncDatabase", "AsyncDocumentCursor", "AsyncFoundDocuments"),
-    "zkv.client.async_locks": ("AsyncLock",),
-    "zkv.client.async_queues": ("AsyncJob", "AsyncQueue", "AsyncQueueTransaction"),
-    "zkv.client.async_tables": ("AsyncTable", "AsyncTableScan", "AsyncTableTransaction", "AsyncTableWatch"),
-    "zkv.client.async_transaction": ("AsyncTransaction",),
+    "zkv.client.documents.aio": ("AsyncCollection", "AsyncDatabase", "AsyncDocumentCursor", "AsyncFoundDocuments"),
+    "zkv.client.locks.aio": ("AsyncLock",),
+    "zkv.client.queues.aio": ("AsyncJob", "AsyncQueue", "AsyncQueueTransaction"),
+    "zkv.client.tables.aio": ("AsyncTable", "AsyncTableScan", "AsyncTableTransaction", "AsyncTableWatch"),
+    "zkv.client.transactions.aio": ("AsyncTransaction",),
     "zkv.client.client": ("Client", "connect"),
-    "zkv.client.documents": ("Collection", "Database", "DocumentCursor", "FoundDocuments"),
+    "zkv.client.documents.blocking": ("Collection", "Database", "DocumentCursor", "FoundDocuments"),
     "zkv.client.files": ("AsyncValueReader", "AsyncValueWriter", "ValueReader", "ValueWriter"),
     "zkv.client.future": ("ResultFuture",),
     "zkv.client.iterators": ("AsyncChangeIterator", "ChangeIterator"),
     "zkv.client.lazy": ("AsyncLazyClient", "LazyClient"),
-    "zkv.client.leases": ("AsyncLease", "Lease"),
-    "zkv.client.locks": ("Lock",),
-    "zkv.client.memoized": ("AsyncMemoized", "Memoized", "MemoizedTransaction"),
+    "zkv.client.locks.leases": ("AsyncLease", "Lease"),
+    "zkv.client.locks.blocking": ("Lock",),
+    "zkv.client.memoize.memoized": ("AsyncMemoized", "Memoized", "MemoizedTransaction"),
     "zkv.client.migrations.report": ("MigrationFinding", "MigrationReport"),
     "zkv.client.models.aio": ("AsyncFoundModels", "AsyncPipelineResults", "AsyncTypedCollection"),
     "zkv.client.models.blocking": ("FoundModels", "PipelineResults", "TypedCollection"),
     "zkv.client.models.indexes": ("Index",),
     "zkv.client.pipeline": ("Pipeline",),
-    "zkv.client.queues": ("Job", "Queue", "QueueTransaction"),
+    "zkv.client.queues.blocking": ("Job", "Queue", "QueueTransaction"),
     "zkv.client.scan_iterators": ("AsyncScanIterator", "ScanIterator"),
-    "zkv.client.snapshots": ("AsyncSnapshot", "Snapshot"),
-    "zkv.client.tables": ("Table", "TableScan", "TableTransaction", "TableWatch"),
+    "zkv.client.transactions.snapshots": ("AsyncSnapshot", "Snapshot"),
+    "zkv.client.tables.blocking": ("Table", "TableScan", "TableTransaction", "TableWatch"),
     "zkv.client.tasks.handles": ("AsyncJobHandle", "JobHandle"),
     "zkv.client.tasks.running_job": ("RunningJob", "current_job"),
     "zkv.client.tasks.selection": ("AsyncJobSelection", "JobSelection"),
     "zkv.client.tasks.task": ("AsyncTask", "Task"),
     "zkv.client.tenants.context": ("TenantBlock",),
     "zkv.client.tenant_directory": ("AsyncTenants", "Tenants"),
-    "zkv.client.transaction": ("Transaction",),
+    "zkv.client.transactions.blocking": ("Transaction",),
     "zkv.core.access.rules": ("AccessRules",),
     "zkv.core.client.cache.read_cache": ("CacheStatistics",),
     "zkv.core.client.changefeeds.changefeed": ("Change",),

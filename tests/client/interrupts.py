@@ -4,7 +4,8 @@ import sys
 from collections.abc import Callable
 from types import FrameType
 
-from zkv.client import future, io_thread, lanes, pipeline
+from zkv.client import future, pipeline
+from zkv.client.io import io_thread, lanes
 from zkv.core.client import shortcut
 
 _FILES = {module.__file__ for module in (io_thread, pipeline, future, lanes, shortcut)}

@@ -6,7 +6,7 @@ from typing import Any
 
 import zkv
 from tests.documents.store.shop import Shop
-from zkv.client.documents import Scope, application_store
+from zkv.client.documents.blocking import Scope, application_store
 
 
 def blocking_database(shop: Shop) -> zkv.Database:

@@ -3,7 +3,7 @@
 import asyncio
 from typing import Any
 
-from zkv.client.leases import AsyncLease
+from zkv.client.locks.leases import AsyncLease
 
 
 def test_put_copies_its_buffer_before_another_task_runs() -> None:

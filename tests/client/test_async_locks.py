@@ -6,7 +6,7 @@ import time
 import pytest
 
 from tests.gateway.http.fake_client import FakeClient
-from zkv.client.async_locks import AsyncLock
+from zkv.client.locks.aio import AsyncLock
 
 
 @pytest.mark.skipif(not hasattr(time, "CLOCK_BOOTTIME"), reason="no clock counts suspended time")

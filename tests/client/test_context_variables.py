@@ -16,8 +16,8 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, model_va
 
 import zkv
 from tests.documents.store.shop import USERS, Shop
-from zkv.client import documents
-from zkv.client.documents import Scope
+from zkv.client.documents import blocking as documents
+from zkv.client.documents.blocking import Scope
 
 ROLE = ContextVar("role", default="nobody")
 ROLES = ["clerk", "manager", "manager", "clerk"] * 4

@@ -11,9 +11,9 @@ import zmq
 
 import zkv
 from tests.client.fake_server import FakeServer
-from zkv.client import open_sockets
-from zkv.client.io_thread import IoThread
-from zkv.client.socket_loop import SocketLoop
+from zkv.client.io import open_sockets
+from zkv.client.io.io_thread import IoThread
+from zkv.client.io.socket_loop import SocketLoop
 from zkv.net import sockets
 from zkv.net.poller import Socket
 from zkv.testing.ports import ClaimedPorts

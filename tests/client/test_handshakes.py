@@ -3,7 +3,7 @@
 import pytest
 import zmq
 
-from zkv.client import refused_handshakes as h
+from zkv.client.io import refused_handshakes as h
 
 MISMATCH = zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH
 PROTOCOL, AUTH, OTHER = (

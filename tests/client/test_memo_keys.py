@@ -18,7 +18,7 @@ from bson import ObjectId
 from pydantic import BaseModel
 
 import zkv
-from zkv.client.memo_keys import CallKeys
+from zkv.client.memoize.keys import CallKeys
 
 
 @dataclass
@@ -92,7 +92,7 @@ def test_key_stays_the_same_in_later_releases() -> None:
 
 @pytest.mark.release
 def test_key_is_the_same_in_a_program_and_in_an_imported_module(tmp_path: Path) -> None:
-    code = "from zkv.client.memo_keys import CallKeys\ndef f(a): ...\n"
+    code = "from zkv.client.memoize.keys import CallKeys\ndef f(a): ...\n"
     code += "print(CallKeys(f, None).of_call(({*'abcdef'},), {})[0])"
     (tmp_path / "app.py").write_text(code)
     keys = {

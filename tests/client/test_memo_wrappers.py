@@ -21,7 +21,7 @@ from bson import ObjectId
 from pydantic import BaseModel, validate_call
 
 import zkv
-from zkv.client.memo_keys import CallKeys
+from zkv.client.memoize.keys import CallKeys
 
 
 def logged(function: Any) -> Any:

@@ -12,7 +12,7 @@ from typing import Any, get_args
 import pytest
 
 import zkv
-from zkv.client.socket_loop import target_of
+from zkv.client.io.socket_loop import target_of
 from zkv.core.client.durations import seconds
 
 EXPORTS = {name: getattr(zkv, name) for name in zkv.__all__ if name != "__version__"}

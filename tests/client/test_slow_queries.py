@@ -13,7 +13,7 @@ import pytest
 import zkv
 from tests.client.memory_databases import async_database, blocking_database
 from tests.documents.store.shop import Shop
-from zkv.client import slow_query_log
+from zkv.client.documents import slow_query_log
 from zkv.documents.store.reading import query_execution
 
 COUNT = 200

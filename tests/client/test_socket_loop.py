@@ -1,6 +1,6 @@
 """The sockets follow the addresses in the map."""
 
-from zkv.client.socket_loop import SocketLoop
+from zkv.client.io.socket_loop import SocketLoop
 from zkv.net.clock import now_ms
 from zkv.testing.ports import ClaimedPorts
 

@@ -19,7 +19,7 @@ import zkv
 from tests.client.fake_server import FakeServer
 from tests.core.client.fake_shards import REPLY_LOST
 from zkv.client.future import ResultFuture
-from zkv.client.io_thread import IoThread
+from zkv.client.io.io_thread import IoThread
 from zkv.core.client import operations as ops
 from zkv.core.client.request import READ, KeyRequest
 from zkv.core.protocol.messages import MapAnswer, Welcome

@@ -12,7 +12,7 @@ import pytest
 from bson import Binary, Decimal128, Int64, ObjectId, Timestamp
 
 import zkv
-from zkv.client.memo_keys import CallKeys
+from zkv.client.memoize.keys import CallKeys
 from zkv.client.migrations.queues import _unusable_tasks
 from zkv.client.tasks.definitions import TaskDefinition
 from zkv.client.tasks.signature import Call

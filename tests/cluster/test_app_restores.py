@@ -12,8 +12,9 @@ from zkv.backup.locations import locate
 from zkv.backup.points.recording import Recorder, record_point
 from zkv.backup.restoring import Restore
 from zkv.cli.main import run
-from zkv.client import documents, runners
-from zkv.client.queues import wall_ms
+from zkv.client import runners
+from zkv.client.documents import blocking as documents
+from zkv.client.queues.blocking import wall_ms
 from zkv.core.client.queues.rows import QueueRows
 from zkv.core.formats import apps
 from zkv.documents.store.layout.collection import Namespace

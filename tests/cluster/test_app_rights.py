@@ -11,7 +11,7 @@ import zkv
 from tests.cluster.users import PASSWORD, target
 from tests.core.node.app_users import TWIN
 from zkv.cli.main import run
-from zkv.client import documents
+from zkv.client.documents import blocking as documents
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import make_verifier
 from zkv.core.client.users import requests as users

@@ -16,7 +16,7 @@ import zkv
 from zkv.backup.format import ArchivedTable, read_archive
 from zkv.backup.tables import create_table
 from zkv.cli.main import run
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster

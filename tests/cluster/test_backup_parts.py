@@ -16,7 +16,7 @@ import zkv
 from tests.cluster.waits import wait_until
 from zkv.backup.collection_writer import CollectionWriter
 from zkv.cli.main import run
-from zkv.client import documents
+from zkv.client.documents import blocking as documents
 from zkv.documents.store.catalogue.garbage import collect_garbage
 from zkv.testing import Cluster
 

@@ -49,7 +49,9 @@ def test_row_of_a_conflict_is_reserved_at_the_first_attempt_of_the_same_function
     zkv_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now_s, held = [0.0], []
-    monkeypatch.setattr("zkv.client.transaction.machine", SimpleNamespace(monotonic_s=lambda: now_s[0], random=float))
+    monkeypatch.setattr(
+        "zkv.client.transactions.blocking.machine", SimpleNamespace(monotonic_s=lambda: now_s[0], random=float)
+    )
 
     def count_reservations(txn: zkv.Transaction) -> None:
         txn.get("hot")

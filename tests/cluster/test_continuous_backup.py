@@ -22,7 +22,7 @@ import zkv
 from tests.backup.seaweedfs import s3, s3_server  # noqa: F401
 from tests.cluster.backup_follower import Follower
 from zkv.cli.main import run
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]

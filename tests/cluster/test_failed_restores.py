@@ -22,7 +22,7 @@ from zkv.backup.saving import write_archive
 from zkv.backup.staging import StagedTables
 from zkv.backup.tables import raise_versions
 from zkv.cli.main import run
-from zkv.client import documents
+from zkv.client.documents import blocking as documents
 from zkv.core.client import admin
 from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES

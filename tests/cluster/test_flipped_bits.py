@@ -18,7 +18,7 @@ import redis
 
 import zkv
 from zkv.cli.main import run
-from zkv.client import documents
+from zkv.client.documents import blocking as documents
 from zkv.core.formats import queues
 from zkv.core.shard.key_layout import SPACE_BYTES
 from zkv.core.shard.large_values.rows import owner_of

@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 PROGRAM = """
 import dataclasses, os, sys
 import pytest, zkv
-from zkv.client.documents import run
+from zkv.client.documents.blocking import run
 
 @dataclasses.dataclass
 class User:
@@ -57,7 +57,7 @@ def test_both_libraries_keep_an_index_that_allows_many_nones(tmp_path: Path) -> 
 WITH_ONE_NONE = """
 import dataclasses, sys
 import zkv
-from zkv.client.documents import run
+from zkv.client.documents.blocking import run
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.planning.min_max import Bounds
 

@@ -12,7 +12,7 @@ import pytest
 import zkv
 from tests.cluster.load import CheckedLoad
 from tests.cluster.waits import wait_until
-from zkv.client.refused_handshakes import NEEDS_KEYS
+from zkv.client.io.refused_handshakes import NEEDS_KEYS
 from zkv.core.access.rules import Right
 from zkv.core.client.users.requests import grant
 from zkv.local.health import unhealthy_reason

@@ -9,7 +9,7 @@ import pymongo
 import pytest
 
 from tests.cluster.waits import wait_until
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.documents.store.layout.limits import DOCUMENT_BYTES_MAX
 from zkv.testing import Cluster
 

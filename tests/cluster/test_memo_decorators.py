@@ -122,7 +122,7 @@ def test_retrying_wrappers_share_no_result(app: Any, monkeypatch: pytest.MonkeyP
 
     assert [falling_back(1)(), falling_back(2)()] == [1, 2]
     for value in (3, 4):
-        monkeypatch.setattr("zkv.client.memo_names._WRAPPERS", {})  # as in a new process
+        monkeypatch.setattr("zkv.client.memoize.names._WRAPPERS", {})  # as in a new process
         assert falling_back(value)() == value
 
 
@@ -145,7 +145,7 @@ def test_app_with_a_stateful_wrapper_is_created_twice(app: Any) -> None:
 def test_invalidation_of_several_keys_survives_a_conflict(app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     page = app.memoize(ttl_s=600, name="locked")(with_db(lambda db, item: next(RUNS)))
     first, commit = page(7), Mock(side_effect=zkv.Conflict("a transaction has locked the row"))
-    monkeypatch.setattr("zkv.client.memoized.commit_request", commit)
+    monkeypatch.setattr("zkv.client.memoize.memoized.commit_request", commit)
     page.invalidate(7)
     assert commit.called
     assert page(7) != first

@@ -22,8 +22,8 @@ import zkv
 from tests.client.models.carts import Renamed
 from tests.client.models.orders import models
 from tests.cluster.users import PASSWORD, target
-from zkv.client import documents
-from zkv.client.queues import surroundings
+from zkv.client.documents import blocking as documents
+from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import run
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import make_verifier

@@ -20,8 +20,8 @@ from zkv.backup.format import ArchivedTable, Header
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.saving import write_archive
 from zkv.cli.main import run
-from zkv.client import documents
 from zkv.client.aio import AsyncClient
+from zkv.client.documents import blocking as documents
 from zkv.core.client import admin
 from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.store.layout.collection import Namespace

@@ -9,7 +9,7 @@ import zkv
 from tests.cluster.users import PASSWORD, target
 from zkv.backup import restoring
 from zkv.cli.main import run
-from zkv.client import documents
+from zkv.client.documents import blocking as documents
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import make_verifier
 from zkv.core.client.steps import Steps

@@ -14,7 +14,7 @@ import pytest
 
 import zkv
 from tests.cluster.waits import wait_until
-from zkv.client.refused_handshakes import NEEDS_KEYS, OTHER_KEYS, UNKNOWN_KEY
+from zkv.client.io.refused_handshakes import NEEDS_KEYS, OTHER_KEYS, UNKNOWN_KEY
 from zkv.local.ports import is_free
 from zkv.net.keys import ADMIN_FILE, NODE_FILE, make_key_files
 from zkv.testing import Cluster

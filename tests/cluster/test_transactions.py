@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 import zkv
-from zkv.client.async_transaction import AsyncTransaction
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.aio import AsyncTransaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster

@@ -11,7 +11,7 @@ import pytest
 
 import zkv
 from tests.cluster.waits import wait_until
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster

@@ -14,7 +14,7 @@ from tests.cluster.backup_follower import Follower
 from tests.cluster.released_cluster import GATEWAYS, Load, ReleasedCluster, cluster
 from tests.cluster.waits import wait_until
 from zkv.cli.main import run
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.testing import Cluster
 
 __all__ = ["cluster"]

@@ -14,7 +14,7 @@ import pytest
 import zkv
 from tests.cluster.released_cluster import LAST_RELEASE, Load, ReleasedCluster, extract_release
 from tests.cluster.waits import wait_until
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.core.shard.descriptor import ShardDescriptor
 
 NODES = ("node1", "node2", "node3")

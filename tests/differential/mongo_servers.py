@@ -12,7 +12,7 @@ from bson.codec_options import CodecOptions, DatetimeConversion
 
 from tests.differential.links import Link, MemoryLink, SocketLink, close_loop
 from tests.documents.store.memory import MemoryStore
-from zkv.client.cache import NO_CACHE
+from zkv.client.io.read_cache import NO_CACHE
 from zkv.core.access.rules import AccessRules
 from zkv.core.shardmap.messages import ClusterSettings
 from zkv.gateway.mongo.call import Gateway

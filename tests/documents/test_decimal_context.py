@@ -14,7 +14,7 @@ from pydantic import BaseModel
 import zkv
 from tests.client.memory_databases import blocking_database
 from tests.documents.store.shop import Shop
-from zkv.client.memo_arguments import written
+from zkv.client.memoize.arguments import written
 from zkv.documents.expressions.compiler import OPERATORS
 from zkv.documents.values import encode_key
 from zkv.documents.values.keys import decoded_key

@@ -16,7 +16,7 @@ from bson.codec_options import TypeCodec, TypeRegistry
 import zkv
 from tests.documents.store.change_streams import watch
 from tests.documents.store.shop import Shop
-from zkv.client.documents import Scope
+from zkv.client.documents.blocking import Scope
 from zkv.documents.python_types import PythonTypes
 
 ID = UUID(int=0x0102030405060708090A)

@@ -37,7 +37,7 @@ def work_of(workers: int, delay_s: float) -> Counter[str]:
         await pass_time(1)
 
     with closing(CountedCluster(("redis",))) as cluster, pytest.MonkeyPatch.context() as patch:
-        patch.setattr("zkv.client.queues.now_ms", lambda: cluster.world.now_us // 1_000)
+        patch.setattr("zkv.client.queues.blocking.now_ms", lambda: cluster.world.now_us // 1_000)
         cluster.run(start())
         counts = cluster.run(produce())
     assert sorted(taken) == [*range(JOBS)]

@@ -12,8 +12,8 @@ import pytest
 import zkv
 from tests.growth.cluster import CountedCluster, pass_time
 from tests.growth.meters import BYTES_SENT, MESSAGES, ROWS
-from zkv.client.async_documents import AsyncDatabase
-from zkv.client.documents import Scope, new_store
+from zkv.client.documents.aio import AsyncDatabase
+from zkv.client.documents.blocking import Scope, new_store
 from zkv.core.formats import apps
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard.state_machine import ShardStateMachine

@@ -7,7 +7,7 @@ import pytest
 from tests.gateway.redis.dumps import file_bytes
 from tests.moving.model import Importer, Model
 from zkv.client.client import Client
-from zkv.client.locks import Lock
+from zkv.client.locks.blocking import Lock
 from zkv.errors import NotPossible
 from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.model.rdb.files import Record

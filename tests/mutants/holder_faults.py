@@ -66,7 +66,7 @@ FAULTS = (
     _by_tests(
         "forked child uses the cache of its parent",
         Edit(
-            "zkv/client/cache.py",
+            "zkv/client/io/read_cache.py",
             "if self._process.is_forked_child:\n            return MISS",
             "if False:\n            pass",
         ),

@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 import zmq
 
-from zkv.client.socket_loop import SocketLoop
+from zkv.client.io.socket_loop import SocketLoop
 from zkv.core.client.endpoints import Endpoint
 from zkv.net import dns, socket_io, sockets
 from zkv.net.dns import Resolver

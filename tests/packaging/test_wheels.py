@@ -85,9 +85,9 @@ def test_hot_modules_are_compiled():
     """One interpreted heir of a class silently takes the module of that class, and its other heirs, off the list."""
     hot = {"core/client/request", "core/client/router", "core/client/shortcut", "core/client/cache/read_cache"}
     hot |= {
-        "client/async_io",
+        "client/io/async_io",
         "client/future",
-        "client/lanes",
+        "client/io/lanes",
         "core/node/shortcuts",
         "core/node/turn",
         "core/raft/replica",

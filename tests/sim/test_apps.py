@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from tests.growth.cluster import CountedCluster, pass_time
-from zkv.client.queues import surroundings
+from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import run_async
 from zkv.core.client import admin
 from zkv.core.client.queues.dispatcher import Dispatcher

@@ -9,7 +9,7 @@ import pytest
 
 import zkv
 from tests.growth.cluster import CountedCluster, pass_time
-from zkv.client.async_transaction import transact
+from zkv.client.transactions.aio import transact
 from zkv.core.client.request import CommitRequest, Request
 from zkv.core.formats import apps
 from zkv.lab.links import HostLink

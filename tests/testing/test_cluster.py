@@ -132,7 +132,7 @@ def is_alive(pid: int) -> bool:
 @pytest.mark.interpreted
 def test_waits_end_for_a_client_that_gets_no_broadcasts(monkeypatch: pytest.MonkeyPatch) -> None:
     """After a start on other ports, the first shard map of a client can name the old address of the broadcasts."""
-    monkeypatch.setattr("zkv.client.socket_loop.SocketLoop._subscribe", lambda self, address: None)
+    monkeypatch.setattr("zkv.client.io.socket_loop.SocketLoop._subscribe", lambda self, address: None)
     with Cluster(nodes=3) as cluster:
         cluster.start("node4")
         cluster.wait_until_whole()

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import zkv
-from zkv.client import default_address, socket_loop
+from zkv.client.io import default_address, socket_loop
 
 KILLED = """
 import os, sys, zkv

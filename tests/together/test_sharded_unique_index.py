@@ -7,7 +7,7 @@ from typing import Any
 import pymongo
 import pytest
 
-from zkv.client.documents import new_store, run
+from zkv.client.documents.blocking import new_store, run
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.collection import Namespace

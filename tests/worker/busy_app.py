@@ -1,7 +1,7 @@
 """An app with all that operators can see: dead letters, a worker, a running job and a schedule."""
 
 import zkv
-from zkv.client.queues import surroundings
+from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import run
 from zkv.core.client.queues.dispatcher import Dispatcher
 from zkv.core.client.tasks.source import task_sources

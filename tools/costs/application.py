@@ -10,8 +10,8 @@ from pydantic import BaseModel
 import zkv
 from tools.application.pages import data
 from tools.costs.loads import Load, gather_leaders
-from zkv.client.async_documents import AsyncCollection
-from zkv.client.memoized import AsyncMemoized
+from zkv.client.documents.aio import AsyncCollection
+from zkv.client.memoize.memoized import AsyncMemoized
 
 _CUSTOMERS: Final = 32
 

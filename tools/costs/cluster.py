@@ -22,7 +22,7 @@ import zmq
 
 from tools.costs.counter import uncounted
 from tools.costs.machine import Machine, replace
-from zkv.client.socket_loop import SocketLoop
+from zkv.client.io.socket_loop import SocketLoop
 from zkv.gateway.access.access import AccessOptions
 from zkv.gateway.probes import Supervision
 from zkv.gateway.redis.commands.scripts.worker_handles import LocalWorker

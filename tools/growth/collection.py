@@ -21,7 +21,7 @@ from pymongo.errors import BulkWriteError, DuplicateKeyError, PyMongoError
 
 import zkv
 from tools.criteria import report
-from zkv.client.documents import environment, run
+from zkv.client.documents.blocking import environment, run
 from zkv.core.client import admin
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.collection import Namespace

@@ -13,7 +13,7 @@ from itertools import islice
 
 import zkv
 from zkv.cli.main import run
-from zkv.client.queues import surroundings, wall_ms
+from zkv.client.queues.blocking import surroundings, wall_ms
 from zkv.core.client.queues.held_job import dead_letter
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.tasks.jobs import new_job

@@ -21,7 +21,7 @@ from tools.application.oltp.invariants import Outcomes
 from tools.scaling.callers import for_each
 from tools.scaling.loads import CALLERS, TIMEOUT_S, Task
 from tools.scaling.shop import Shop
-from zkv.client import queues
+from zkv.client.queues import blocking as queues
 
 _BACKLOG: Final = 2_000  # jobs for each worker, more than it finishes in a turn
 _WARM_UP: Final = 4_500  # a worker has then served each partition once

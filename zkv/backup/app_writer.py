@@ -11,7 +11,7 @@ import zkv
 from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Rows, rows_in, with_keys
 from zkv.backup.queues import pauses_for, saved_clocks
 from zkv.backup.tenant_writer import ChosenTenant
-from zkv.client import documents
+from zkv.client.documents import blocking as documents
 from zkv.core.client.queues.rows import name_of
 from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.tasks import pauses

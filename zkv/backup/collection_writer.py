@@ -8,7 +8,7 @@ from msgspec import structs
 
 import zkv
 from zkv.backup.format import Content, LargePart, Rows
-from zkv.client import documents
+from zkv.client.documents import blocking as documents
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.name_rules import check_new_name
 from zkv.documents.store.catalogue.view import IsView

@@ -33,7 +33,7 @@ from zkv.backup.staging import StagedTables
 from zkv.backup.tables import create_table, raise_versions, require_admin, require_nodes, restored_version_floor
 from zkv.backup.tenant_writer import ChosenTenant, TenantWriter
 from zkv.backup.users import has_users, restore_access
-from zkv.client import documents
+from zkv.client.documents import blocking as documents
 from zkv.core.client import admin
 from zkv.core.client.app_start import AppStart, create_documents_table
 from zkv.core.client.tenants.tenant import Tenant

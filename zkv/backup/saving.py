@@ -12,7 +12,7 @@ from msgspec.structs import replace
 import zkv
 from zkv.backup.format import ArchivedRow, ArchivedTable, ArchiveWriter, Content, Header, LargePart, Rows
 from zkv.client.large_pieces import pieces_of
-from zkv.client.snapshots import Snapshot, pages_with_headers
+from zkv.client.transactions.snapshots import Snapshot, pages_with_headers
 from zkv.core.client.large_values.reads import read_range
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.snapshot_requests import SnapshotEntry

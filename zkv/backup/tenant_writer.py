@@ -7,8 +7,8 @@ from typing import NamedTuple, TypeVar
 
 import zkv
 from zkv.backup.format import Content, LargePart, with_keys
-from zkv.client import documents
-from zkv.client.queues import surroundings
+from zkv.client.documents import blocking as documents
+from zkv.client.queues.blocking import surroundings
 from zkv.core.client.tasks import tenant_jobs
 from zkv.core.client.tenants import directory
 from zkv.core.client.tenants.tenant import Tenant

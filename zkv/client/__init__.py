@@ -1,7 +1,9 @@
 """The Python clients: the public classes, and the sockets and threads that serve them.
 
-The decisions are in `zkv.core.client`, which does no I/O. Begin with `client.py`: each method builds a request and
-gives it to the I/O thread (`io_thread`), which runs the router over the sockets (`socket_loop`). A blocking call can
-also take a shortcut over a connection of its own thread (`lanes`). `aio.py` and the modules `async_*` do the same in an
-asyncio event loop. `runners` runs operations of several requests, and `guards` refuses wrong uses of a client.
+The decisions are in `zkv.core.client` and `zkv.core.apps`, which do no I/O. Begin with `client.py`: each method builds
+a request and gives it to `io`, which has the sockets and threads. `aio.py` does the same in an asyncio event loop.
+`runners` runs operations of several requests, and `guards` refuses wrong uses of a client. `app.py` and `async_app.py`
+join documents, tasks, tenants and the cache to an app.
+
+Each other folder is one subject. In it, `blocking` has the synchronous handles, and `aio` their asyncio twins.
 """

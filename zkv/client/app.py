@@ -9,18 +9,18 @@ from zkv.client.app_connections import AppConnection
 from zkv.client.arguments import Given, KeyFile
 from zkv.client.client import Client
 from zkv.client.lazy import AsyncLazyClient, LazyClient, connecting_like
-from zkv.client.memoized import Memoized, needs_options, result_codec
+from zkv.client.memoize.memoized import Memoized, needs_options, result_codec
+from zkv.client.memoize.per_tenant import PerTenantMemoized
 from zkv.client.migrations.declarations import Declarations
 from zkv.client.migrations.report import MigrationReport, Progress, require_complete
-from zkv.client.per_tenant_memoized import PerTenantMemoized
-from zkv.client.queues import PolicyOptions, Queue, work_queue
+from zkv.client.queues.blocking import PolicyOptions, Queue, work_queue
 from zkv.client.tasks.decorators import TaskDecorator
 from zkv.client.tasks.definitions import AppTasks, Hook
 from zkv.client.tasks.handles import JobHandle
 from zkv.client.tasks.selection import JobSelection, paused_queues, set_paused
 from zkv.client.tenant_directory import Tenants
 from zkv.client.tenants.context import TenantBlock, TenantName, is_per_tenant
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.codecs import AnyCodec, Codec
 from zkv.core.client.durations import Duration
@@ -36,7 +36,7 @@ if TYPE_CHECKING:  # bson is loaded at the first use
     from bson.codec_options import CodecOptions
 
     from zkv.client.async_app import AsyncApp
-    from zkv.client.documents import Collection
+    from zkv.client.documents.blocking import Collection
     from zkv.client.models.blocking import TypedCollection
     from zkv.client.models.indexes import Indexes
     from zkv.client.models.values import Times
@@ -221,7 +221,7 @@ class App:
         self._declared.require_placement(name, per_tenant)
         collection: Collection | TypedCollection[T]
         if per_tenant:
-            from zkv.client.per_tenant_collections import open_per_tenant
+            from zkv.client.models.per_tenant import open_per_tenant
 
             collection = open_per_tenant(database[name], model, indexes, times, as_stored)
         else:
@@ -311,7 +311,7 @@ class App:
     def _migrate(
         self, progress: Progress | None, *, check: bool, prune: bool, tenant: "TenantName | None" = None
     ) -> MigrationReport:
-        from zkv.client.documents import run
+        from zkv.client.documents.blocking import run
         from zkv.client.migrations.run import migrate
 
         store = self._connection.started().documents(self._name)._scope.store()

@@ -9,14 +9,13 @@ from zkv.client.aio import AsyncClient
 from zkv.client.app import START_WAIT_S, App
 from zkv.client.app_connections import AsyncAppConnection
 from zkv.client.arguments import Given, KeyFile
-from zkv.client.async_queues import AsyncQueue
-from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.lazy import AsyncLazyClient, LazyClient, connecting_like
-from zkv.client.memoized import AsyncMemoized, needs_options, result_codec
+from zkv.client.memoize.memoized import AsyncMemoized, needs_options, result_codec
+from zkv.client.memoize.per_tenant import AsyncPerTenantMemoized
 from zkv.client.migrations.declarations import Declarations
 from zkv.client.migrations.report import MigrationReport, Progress, require_complete
-from zkv.client.per_tenant_memoized import AsyncPerTenantMemoized
-from zkv.client.queues import PolicyOptions, work_queue
+from zkv.client.queues.aio import AsyncQueue
+from zkv.client.queues.blocking import PolicyOptions, work_queue
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.decorators import AsyncTaskDecorator
 from zkv.client.tasks.definitions import AppTasks, Hook
@@ -24,6 +23,7 @@ from zkv.client.tasks.handles import AsyncJobHandle
 from zkv.client.tasks.selection import AsyncJobSelection, paused_queues, set_paused
 from zkv.client.tenant_directory import AsyncTenants
 from zkv.client.tenants.context import TenantBlock, TenantName, in_tenants_of_call, is_per_tenant
+from zkv.client.transactions.aio import AsyncTransaction
 from zkv.core.client.app_start import AppStart
 from zkv.core.client.codecs import AnyCodec, Codec
 from zkv.core.client.durations import Duration
@@ -38,7 +38,7 @@ from zkv.net.clock import now_ms
 if TYPE_CHECKING:  # bson is loaded at the first use
     from bson.codec_options import CodecOptions
 
-    from zkv.client.async_documents import AsyncCollection
+    from zkv.client.documents.aio import AsyncCollection
     from zkv.client.models.aio import AsyncTypedCollection
     from zkv.client.models.indexes import Indexes
     from zkv.client.models.values import Times
@@ -171,7 +171,7 @@ class AsyncApp:
         self._declared.require_placement(name, per_tenant)
         collection: AsyncCollection | AsyncTypedCollection[T]
         if per_tenant:
-            from zkv.client.per_tenant_collections import open_per_tenant
+            from zkv.client.models.per_tenant import open_per_tenant
 
             collection = open_per_tenant(database[name], model, indexes, times, as_stored)
         else:
@@ -245,7 +245,7 @@ class AsyncApp:
         progress: Progress | None = None,
         tenant: "TenantName | None" = None,
     ) -> MigrationReport:
-        from zkv.client.async_documents import run
+        from zkv.client.documents.aio import run
         from zkv.client.migrations.run import migrate
 
         store = (await self._connection.started()).documents(self._name)._scope.store()

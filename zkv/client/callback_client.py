@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import TypeVar, cast
 
 from zkv.client.arguments import Given, KeyFile, deadline_after
-from zkv.client.socket_loop import open_sockets
+from zkv.client.io.socket_loop import open_sockets
 from zkv.core.client.admin import shard_map
 from zkv.core.client.request import Request
 from zkv.core.client.steps import Steps, Together

@@ -6,15 +6,16 @@ from functools import partial
 from typing import TypeVar
 from weakref import WeakSet
 
-from zkv.client import allowed_addresses, default_address, guards
+from zkv.client import guards
 from zkv.client.aio import AsyncClient
 from zkv.client.arguments import Given, KeyFile, deadline_after
-from zkv.client.async_io import AsyncIo
-from zkv.client.cache import ClientCache
 from zkv.client.client import Client
-from zkv.client.declared_models import models_of
-from zkv.client.io_thread import IoThread
-from zkv.client.socket_loop import SocketLoop, open_sockets, target_of
+from zkv.client.documents.declared_models import models_of
+from zkv.client.io import allowed_addresses, default_address
+from zkv.client.io.async_io import AsyncIo
+from zkv.client.io.io_thread import IoThread
+from zkv.client.io.read_cache import ClientCache
+from zkv.client.io.socket_loop import SocketLoop, open_sockets, target_of
 from zkv.core.client.durations import Duration
 from zkv.errors import InvalidRequest
 

@@ -4,12 +4,12 @@ from collections.abc import AsyncIterator, Iterator
 from typing import Generic, TypeVar
 
 from zkv.client.app_connections import AppConnection, AsyncAppConnection
-from zkv.client.async_transaction import AsyncTransaction
-from zkv.client.queues import surroundings
+from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.tenants.context import TenantName, name_text
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.aio import AsyncTransaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.steps import Steps
 from zkv.core.client.tasks.tenant_jobs import release_jobs

@@ -7,10 +7,10 @@ from dataclasses import replace
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from zkv.client.absent_indexes import with_absent_indexes
 from zkv.client.aio import AsyncClient
+from zkv.client.documents.absent_indexes import with_absent_indexes
+from zkv.client.documents.unserved_ttl import UnservedTtl
 from zkv.client.runners import run_async, start
-from zkv.client.unserved_ttl import UnservedTtl
 from zkv.core.client.admin import Statistics
 from zkv.errors import ZkvError
 from zkv.gateway.status_reports import REPORTERS

@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from zkv.client.aio import AsyncClient
-from zkv.client.queues import wall_ms
+from zkv.client.queues.blocking import wall_ms
 from zkv.client.runners import run_async
 from zkv.core.formats import apps
 from zkv.core.formats.queues import DELIMITER

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 
 import zkv
 from zkv.client.aio import AsyncClient
-from zkv.client.introduction import PROGRAM
+from zkv.client.io.introduction import PROGRAM
 from zkv.core.cluster_clock import ClusterClock
 from zkv.core.protocol.addresses import is_loopback
 from zkv.errors import AccessDeniedError, StartError, Timeout, Unavailable, ZkvError

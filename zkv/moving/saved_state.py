@@ -11,7 +11,7 @@ from typing import Final, Protocol, TypeVar
 
 from zkv.client.client import Client
 from zkv.client.future import ResultFuture
-from zkv.client.locks import Lock
+from zkv.client.locks.blocking import Lock
 from zkv.core.client.durations import Duration
 from zkv.core.client.request import Request
 from zkv.core.client.transactions.transaction import commit_request

@@ -62,7 +62,7 @@ def _redis(uri: str, password: str | None, client: Client, address: str, run: Ru
 
 @contextmanager
 def _mongo(uri: str, password: str | None, client: Client, run: Run, timeout_s: float) -> Iterator[Move]:
-    from zkv.client import documents
+    from zkv.client.documents import blocking as documents
     from zkv.moving.mongo.mongo_move import MongoMove
     from zkv.moving.mongo.pymongo_source import Server
     from zkv.moving.mongo.target import Target

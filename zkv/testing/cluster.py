@@ -18,7 +18,8 @@ from types import TracebackType
 from typing import Self
 
 import zkv
-from zkv.client import allowed_addresses, guards
+from zkv.client import guards
+from zkv.client.io import allowed_addresses
 from zkv.core.protocol.key_migration import SECURED_DISTANCE
 from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.partitioner import partition_key

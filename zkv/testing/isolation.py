@@ -4,11 +4,11 @@ import os
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
-from zkv.client import allowed_addresses
 from zkv.client.aio import AsyncClient
 from zkv.client.app_connections import restart_all
 from zkv.client.arguments import parse_addresses
 from zkv.client.client import Client
+from zkv.client.io import allowed_addresses
 from zkv.client.lazy import AsyncLazyClient, LazyClient, addresses_of, disconnect_all, forget_cluster
 from zkv.core.protocol.connection_string import parse_target
 from zkv.errors import InvalidRequest

@@ -177,7 +177,7 @@ def _repeatable(definition: "pytest.FixtureDef[Any]") -> Iterator[None]:
 
 
 def _target(cluster: "Cluster", test: pytest.Item, *, overrides: bool = False) -> "Target":
-    from zkv.client.socket_loop import target_of
+    from zkv.client.io.socket_loop import target_of
     from zkv.testing.isolation import Target
 
     allowed: list[str] = []

@@ -11,17 +11,17 @@ from typing import Any, Final
 import msgspec
 
 from zkv.client.aio import AsyncClient
-from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.io.socket_loop import target_of
 from zkv.client.lazy import addresses_of
-from zkv.client.queues import surroundings
+from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import run, run_async
-from zkv.client.socket_loop import target_of
 from zkv.client.tasks import tracing
 from zkv.client.tasks.definitions import AppTasks, TaskDefinition
 from zkv.client.tasks.running_job import RUNNING, RunningJob
 from zkv.client.tasks.signature import Call, WouldDrop
 from zkv.client.tenants.context import only
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.aio import AsyncTransaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.core.client.queues.endings import Ending, Way, ending_of
 from zkv.core.client.queues.source import Source
 from zkv.core.client.tasks.held import TaskJob

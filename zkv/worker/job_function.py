@@ -7,9 +7,9 @@ from types import SimpleNamespace
 from typing import Any, get_args, get_origin, get_type_hints
 
 from zkv.client.aio import AsyncClient
-from zkv.client.async_queues import AsyncJob
 from zkv.client.client import Client
-from zkv.client.queues import Job
+from zkv.client.queues.aio import AsyncJob
+from zkv.client.queues.blocking import Job
 from zkv.client.tasks.definitions import require_no_generator
 from zkv.core.client.codecs import codec_for
 from zkv.errors import InvalidRequest

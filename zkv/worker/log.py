@@ -5,7 +5,7 @@ from contextlib import suppress
 from math import inf
 from typing import Final
 
-from zkv.client.job_log import job_logger
+from zkv.client.queues.job_log import job_logger
 from zkv.errors import ZkvError
 from zkv.net.clock import now_ms
 

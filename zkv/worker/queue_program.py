@@ -6,9 +6,9 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from zkv.client.aio import AsyncClient
-from zkv.client.async_queues import AsyncJob
 from zkv.client.lazy import AsyncLazyClient, LazyClient
-from zkv.client.queues import Job, work_queue
+from zkv.client.queues.aio import AsyncJob
+from zkv.client.queues.blocking import Job, work_queue
 from zkv.core.client.queues.endings import Ending
 from zkv.core.client.queues.held_job import HeldJob
 from zkv.core.client.queues.queue import WorkQueue

@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Any, Final
 
-from zkv.client.async_metering import run_metered
-from zkv.client.documents import new_store
+from zkv.client.documents.async_metering import run_metered
+from zkv.client.documents.blocking import new_store
 from zkv.client.runners import AsyncAsk, run_async, start, submit
 from zkv.core.client.request import Request
 from zkv.documents.store.operations.upkeep_duties import Duty

@@ -8,7 +8,7 @@ from typing import Any
 import zkv
 from tests.documents.store.shop import USERS, Shop
 from zkv import Index
-from zkv.client.documents import Scope
+from zkv.client.documents.blocking import Scope
 
 
 @dataclass

@@ -6,8 +6,8 @@ from typing import Any
 
 import zkv
 from tests.documents.store.shop import Shop
-from zkv.client.declared_models import DeclaredModels
-from zkv.client.documents import Scope, _run
+from zkv.client.documents.blocking import Scope, _run
+from zkv.client.documents.declared_models import DeclaredModels
 from zkv.client.migrations.collections import CollectionRun
 from zkv.client.migrations.declarations import DeclaredCollection
 from zkv.client.migrations.report import MigrationReport

@@ -9,7 +9,7 @@ from pydantic import AliasChoices, BaseModel, Field
 import zkv
 from tests.client.models.memory_database import database
 from tests.documents.store.shop import Shop
-from zkv.client.documents import _run
+from zkv.client.documents.blocking import _run
 from zkv.documents.store.layout.collection import Namespace
 
 THINGS = Namespace("shop", "things")

@@ -10,7 +10,7 @@ import zkv
 from tests.client.models.memory_database import database
 from tests.documents.store.shop import USERS, Shop
 from zkv import Index
-from zkv.client.documents import _run
+from zkv.client.documents.blocking import _run
 from zkv.client.migrations.collections import CollectionRun
 from zkv.client.migrations.declarations import DeclaredCollection
 from zkv.client.migrations.functions import migration_of

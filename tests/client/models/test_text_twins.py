@@ -13,7 +13,7 @@ import zkv
 from tests.client.models.memory_database import database, migrate
 from tests.client.models.orders import ID
 from tests.documents.store.shop import Shop
-from zkv.client.documents import Scope
+from zkv.client.documents.blocking import Scope
 from zkv.documents.store.layout.collection import Namespace, encode_indexes, with_indexes
 from zkv.documents.store.reading.intercepted_requests import with_requests
 

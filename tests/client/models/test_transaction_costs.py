@@ -8,7 +8,7 @@ from pydantic import BaseModel
 import zkv
 from tests.client.models.memory_database import database
 from tests.documents.store.shop import Shop
-from zkv.client.documents import Scope
+from zkv.client.documents.blocking import Scope
 from zkv.documents.errors import WriteConflict
 from zkv.documents.store.reading.intercepted_requests import with_requests
 

@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 
 import zkv
 from zkv.cli.data.tenants import app as commands
-from zkv.client.documents import _run
+from zkv.client.documents.blocking import _run
 from zkv.client.migrations import adoption
 from zkv.client.migrations.adoption import Adopted
 from zkv.documents.store.layout.collection import Namespace

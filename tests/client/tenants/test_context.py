@@ -10,7 +10,7 @@ from contextvars import Context, copy_context
 import pytest
 
 import zkv
-from zkv.client import documents  # noqa: F401  it says how callers compare their tenants
+from zkv.client.documents import blocking  # noqa: F401  it says how callers compare their tenants
 from zkv.client.tenants import context
 from zkv.client.tenants.context import current_tenant
 from zkv.documents.callers import have_same_variables

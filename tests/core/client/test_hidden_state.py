@@ -6,7 +6,7 @@ from functools import cached_property
 import pytest
 from pydantic import BaseModel
 
-from zkv.client.memo_arguments import written
+from zkv.client.memoize.arguments import written
 from zkv.client.models.building import build
 from zkv.core.client.codec_diagnosis import changed_part
 from zkv.core.client.codec_types import json_functions

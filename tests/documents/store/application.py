@@ -8,9 +8,9 @@ from typing import Any
 
 import zkv
 from tests.core.client.queue_site import Site
-from zkv.client import documents
-from zkv.client.queues import Queue
-from zkv.client.transaction import transact
+from zkv.client.documents import blocking as documents
+from zkv.client.queues.blocking import Queue
+from zkv.client.transactions.blocking import transact
 from zkv.core.client import operations as ops
 from zkv.core.client.request import CommitRequest, Request
 from zkv.core.client.steps import Steps

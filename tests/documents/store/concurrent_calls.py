@@ -5,7 +5,7 @@ from functools import partial
 from typing import Any
 
 from tests.documents.store.shop import Shop
-from zkv.client.async_metering import run_metered
+from zkv.client.documents.async_metering import run_metered
 from zkv.documents.errors import DocumentError
 from zkv.errors import ZkvError
 

@@ -8,7 +8,7 @@ import pytest
 import zkv
 from tests.core.client.queue_site import Site
 from tests.documents.store.application import ROWS, Application
-from zkv.client import documents
+from zkv.client.documents import blocking as documents
 from zkv.core.client import admin
 from zkv.core.client.request import CommitRequest
 from zkv.documents.store.layout.collection import Namespace

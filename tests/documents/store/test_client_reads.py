@@ -9,8 +9,8 @@ import pytest
 
 import zkv
 from tests.documents.store.shop import USERS, Shop, shop_with
-from zkv.client.async_documents import AsyncCollection
-from zkv.client.documents import Collection, Scope
+from zkv.client.documents.aio import AsyncCollection
+from zkv.client.documents.blocking import Collection, Scope
 from zkv.documents import methods, python_types
 from zkv.documents.store.reading.plan_switches import Progress
 

@@ -14,7 +14,7 @@ import pytest
 from tests.documents.store.change_streams import all_events, watch
 from tests.documents.store.concurrent_calls import together
 from tests.documents.store.shop import USERS, Shop
-from zkv.client.async_metering import run_metered
+from zkv.client.documents.async_metering import run_metered
 from zkv.documents.store.catalogue.access_rights import NO_RIGHTS
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.reading.intercepted_requests import with_answers

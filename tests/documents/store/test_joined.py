@@ -13,7 +13,8 @@ import pytest
 import zkv
 from tests.core.client.queue_site import Site
 from tests.documents.store.application import ROWS, Application
-from zkv.client import async_transaction, documents
+from zkv.client.documents import blocking as documents
+from zkv.client.transactions import aio as async_transaction
 from zkv.core.client import admin
 from zkv.core.client.request import Request
 from zkv.core.client.transactions.transaction import TransactionBuffer

@@ -14,9 +14,10 @@ import pytest
 from tests.documents.store.memory import MemoryStore
 from zkv import connect, connect_async
 from zkv.cli import main as cli_main
-from zkv.client import documents, runners
-from zkv.client.async_documents import AsyncDatabase
-from zkv.client.documents import Database, Scope, new_store
+from zkv.client import runners
+from zkv.client.documents import blocking as documents
+from zkv.client.documents.aio import AsyncDatabase
+from zkv.client.documents.blocking import Database, Scope, new_store
 from zkv.client.guards import PerProcess
 from zkv.documents import methods
 from zkv.documents.errors import DocumentError

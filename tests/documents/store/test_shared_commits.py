@@ -11,8 +11,8 @@ from tests.documents.store.change_streams import all_events, watch
 from tests.documents.store.concurrent_calls import together
 from tests.documents.store.placed_shop import asked, is_valid, placed
 from tests.documents.store.shop import USERS, Shop
-from zkv.client import documents
-from zkv.client.async_metering import run_metered
+from zkv.client.documents import blocking as documents
+from zkv.client.documents.async_metering import run_metered
 from zkv.core.client.request import CommitRequest
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.documents.errors import Code

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.documents.store.shop import USERS, Shop
-from zkv.client.async_metering import run_metered
+from zkv.client.documents.async_metering import run_metered
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import Timeout

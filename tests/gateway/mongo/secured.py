@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from tests.documents.store.memory import MemoryStore
 from tests.gateway.access.policies import access_of, login_of, rules_of
-from zkv.client.cache import NO_CACHE
+from zkv.client.io.read_cache import NO_CACHE
 from zkv.core.access.rules import AccessPolicy, AccessRules, Grant, Right, Role, User
 from zkv.core.client.request import AdminRequest
 from zkv.core.coordinator.admin.users import changed_policy

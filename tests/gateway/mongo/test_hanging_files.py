@@ -12,7 +12,7 @@ import pytest
 
 from tests.gateway.mongo.deletions import wait_for_deletions
 from tests.gateway.mongo.secured import Secured, frame
-from zkv.client.async_metering import run_metered
+from zkv.client.documents.async_metering import run_metered
 from zkv.documents.errors import Code
 from zkv.documents.spilling.temporary_files import SpillFile
 from zkv.documents.store.layout.parallel import at_once

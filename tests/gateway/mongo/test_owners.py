@@ -10,7 +10,7 @@ from bson import Binary, Int64
 from tests.gateway.mongo.cursors import more
 from tests.gateway.mongo.examples import pipeline
 from tests.gateway.mongo.secured import SESSION, Document, Secured, frame
-from zkv.client.documents import new_store
+from zkv.client.documents.blocking import new_store
 from zkv.documents.errors import Code
 from zkv.documents.store.layout import limits as store_limits
 from zkv.documents.store.layout.collection import Namespace

@@ -9,7 +9,7 @@ import pytest
 
 from tests.documents.store.shop import USERS, Shop
 from tests.documents.store.time_slices import ENDLESS
-from zkv.client.cache import NO_CACHE
+from zkv.client.io.read_cache import NO_CACHE
 from zkv.core.client.request import Request as ClusterRequest
 from zkv.documents.errors import Code
 from zkv.documents.store.layout import limits as store_limits

@@ -2,7 +2,7 @@ import asyncio
 
 import pytest
 
-from zkv.client.documents import new_store
+from zkv.client.documents.blocking import new_store
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.gateway.mongo.limits import TRANSACTION_IDLE_S

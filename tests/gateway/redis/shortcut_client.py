@@ -3,7 +3,7 @@
 import asyncio
 from functools import partial
 
-from zkv.client.cache import NO_CACHE
+from zkv.client.io.read_cache import NO_CACHE
 from zkv.core.client.request import READ, CommitRequest, ReplyInfo
 from zkv.core.shard.key_layout import pack_row
 from zkv.gateway.redis.engine.shortcut.caller import pass_outcome

@@ -11,7 +11,7 @@ from tests.gateway.access.policies import access_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
 from tests.gateway.redis.memory_rows import MemoryRows
 from tests.gateway.redis.transport import Transport
-from zkv.client.cache import NO_CACHE
+from zkv.client.io.read_cache import NO_CACHE
 from zkv.core.access.rules import Right
 from zkv.core.client.request import READ, ReplyInfo
 from zkv.core.shard.atomic_batch import ANY_VERSION

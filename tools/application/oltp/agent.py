@@ -16,7 +16,7 @@ from typing import Any, Final
 import psutil
 
 import zkv
-import zkv.client.documents  # before the fork, as with gunicorn's --preload
+import zkv.client.documents.blocking  # before the fork, as with gunicorn's --preload
 from tools.application.oltp import small_bank
 from tools.application.oltp.clients import DRIVERS, Client, Order, Record
 from tools.application.oltp.data import BANK_LOADS, SHOP_LOADS, Data, Tables

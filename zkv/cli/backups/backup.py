@@ -29,7 +29,7 @@ from zkv.cli.backups.damage_notes import noting_damage
 from zkv.cli.file_progress import progress
 from zkv.cli.render import data_output, note, print_json
 from zkv.client.runners import run
-from zkv.client.snapshots import Snapshot, with_spares
+from zkv.client.transactions.snapshots import Snapshot, with_spares
 from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.protocol.backups import JOB_FAILED
 from zkv.errors import InvalidRequest

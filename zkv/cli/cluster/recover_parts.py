@@ -14,7 +14,7 @@ def clean_up(client: zkv.Client, losses: Sequence[Loss]) -> None:
 
     If a table fails, the others are still repaired, and its ZkvError is raised at the end.
     """
-    from zkv.client.documents import environment  # other commands need not load documents and Redis
+    from zkv.client.documents.blocking import environment  # other commands need not load documents and Redis
     from zkv.lost_parts.tables import repair_table
 
     errors: list[ZkvError] = []

@@ -10,9 +10,9 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.gateways import show_gateways
 from zkv.cli.render import human_bytes, print_json, show_rows, show_table
-from zkv.client.absent_indexes import with_absent_indexes
+from zkv.client.documents.absent_indexes import with_absent_indexes
+from zkv.client.documents.unserved_ttl import UnservedTtl
 from zkv.client.runners import run
-from zkv.client.unserved_ttl import UnservedTtl
 from zkv.core.client.tasks.inventory import stored_queues
 from zkv.core.coordinator.nodes.reachability import describe_unreachable
 from zkv.core.formats import apps

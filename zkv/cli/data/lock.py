@@ -23,7 +23,7 @@ from zkv.net.clock import now_ms
 if TYPE_CHECKING:
     from zkv.client.client import Client
     from zkv.client.future import ResultFuture
-    from zkv.client.locks import Lock
+    from zkv.client.locks.blocking import Lock
 
 LOCK_LOST: Final = 75  # EX_TEMPFAIL; few commands exit with it
 _REPORT_S_MAX: Final = 0.1  # between two checks of the lock's remaining time

@@ -14,9 +14,9 @@ from zkv.cli import options as o
 from zkv.cli.render import note, print_json
 from zkv.client.app import App
 from zkv.client.async_app import AsyncApp
+from zkv.client.io.socket_loop import target_of
 from zkv.client.lazy import addresses_of
 from zkv.client.migrations.report import TENANTS, MigrationReport
-from zkv.client.socket_loop import target_of
 from zkv.errors import InvalidRequest
 
 _PROGRESS_S: Final = 2

@@ -16,7 +16,7 @@ from zkv.cli import options as o
 from zkv.cli.cluster.status import table_named
 from zkv.cli.file_progress import progress
 from zkv.cli.render import is_terminal, note, print_json_array, show_rows
-from zkv.client.queues import wall_ms
+from zkv.client.queues.blocking import wall_ms
 from zkv.client.runners import run
 from zkv.client.tasks.selection import JobSelection
 from zkv.core.client.app_start import require_app_name

@@ -11,7 +11,7 @@ import typer
 from zkv import limits
 from zkv.cli import options as o
 from zkv.cli.render import data_input, note, print_json
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.errors import InvalidRequest
 
 _FILE_BYTES_MAX: Final = 2 * limits.TRANSACTION_BYTES_MAX  # JSON takes more space than the rows

@@ -95,7 +95,7 @@ def _export_documents(path: str, form: Format, namespace: str, address: str, tim
 
 def _exact_documents(client: zkv.Client, database: str, collection: str) -> Iterator[Document]:
     """Yield the documents with the parts that `find` would convert, such as symbols."""
-    from zkv.client.documents import new_store, run
+    from zkv.client.documents.blocking import new_store, run
     from zkv.documents.store.layout.collection import Namespace
     from zkv.documents.store.layout.exact_bson import exact_documents
 

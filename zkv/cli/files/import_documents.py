@@ -42,7 +42,7 @@ def import_documents(
     if dry_run:
         _show(islice(lines, _DRY_RUN_ROWS))
         return
-    from zkv.client.documents import new_store, run
+    from zkv.client.documents.blocking import new_store, run
     from zkv.documents.store.layout.collection import Namespace
 
     stored = 0

@@ -17,7 +17,7 @@ from bson.binary import UUID_SUBTYPE
 
 from zkv import limits
 from zkv.client.client import Client
-from zkv.client.documents import run
+from zkv.client.documents.blocking import run
 from zkv.client.migrations.report import Progress
 from zkv.client.tenants.context import name_text
 from zkv.core.client.steps import Steps

@@ -13,7 +13,7 @@ from zkv.client.tenants.context import is_per_tenant
 from zkv.errors import InvalidRequest
 
 if TYPE_CHECKING:  # bson is loaded at the first use
-    from zkv.client.documents import CollectionAttributes
+    from zkv.client.documents.blocking import CollectionAttributes
     from zkv.client.models.indexes import DeclaredIndexes
     from zkv.client.models.methods import Declaration, TypedAttributes
     from zkv.documents.migrations import Migration

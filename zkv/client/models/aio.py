@@ -3,15 +3,15 @@
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Sequence
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
 
-from zkv.client.async_documents import AsyncCollection, AsyncDocumentCursor, _by_id_first, _run, _within
-from zkv.client.async_transaction import AsyncTransaction
-from zkv.client.documents import Scope, like, strict
+from zkv.client.documents.aio import AsyncCollection, AsyncDocumentCursor, _by_id_first, _run, _within
+from zkv.client.documents.blocking import Scope, like, strict
 from zkv.client.models.blocking import FoundModels, PipelineResults, TypedCollection
 from zkv.client.models.indexes import Indexes
 from zkv.client.models.methods import Declaration, ModelMethods, TypedAttributes, require_no_options
 from zkv.client.models.values import Times
 from zkv.client.runners import AsyncAsk
 from zkv.client.shared_methods import twin_of
+from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.steps import Steps
 from zkv.documents.methods import CollationSpec, CursorReader, QueryBuilder, SortSpec, Spec

@@ -3,12 +3,12 @@
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
-from zkv.client.documents import Collection, DocumentCursor, Scope, _by_id_first, _run, _within, like, strict
+from zkv.client.documents.blocking import Collection, DocumentCursor, Scope, _by_id_first, _run, _within, like, strict
 from zkv.client.models.indexes import Indexes
 from zkv.client.models.methods import Declaration, ModelMethods, TypedAttributes, require_no_options
 from zkv.client.models.values import Times
 from zkv.client.runners import Ask
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.core.client.steps import Steps
 from zkv.documents.methods import CollationSpec, CursorReader, QueryBuilder, SortSpec, Spec
 from zkv.documents.store.layout.collection import Namespace

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from functools import cached_property
 from typing import Any, Final, TypeVar
 
-from zkv.client.documents import Scope
+from zkv.client.documents.blocking import Scope
 from zkv.client.models.index_repairs import Repair
 from zkv.client.models.indexes import DeclaredIndexes
 from zkv.core.client.steps import Steps

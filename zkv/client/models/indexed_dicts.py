@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from zkv.client.documents import Scope
+from zkv.client.documents.blocking import Scope
 from zkv.client.models.index_upkeep import IndexUpkeep
 from zkv.client.models.indexes import DeclaredIndexes
 from zkv.core.client.steps import Steps

@@ -8,8 +8,8 @@ from typing import Any, Final, Generic, TypeVar
 from bson.binary import STANDARD
 from bson.codec_options import CodecOptions, DatetimeConversion
 
-from zkv.client.declared_models import CollectionModels, DeclaredModel
-from zkv.client.documents import Scope, TakesMigrations
+from zkv.client.documents.blocking import Scope, TakesMigrations
+from zkv.client.documents.declared_models import CollectionModels, DeclaredModel
 from zkv.client.models.form import ModelForm
 from zkv.client.models.index_upkeep import IndexUpkeep
 from zkv.client.models.indexes import DeclaredIndexes, Indexes

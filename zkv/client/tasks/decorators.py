@@ -3,10 +3,10 @@
 from collections.abc import Callable, Coroutine
 from typing import Any, Concatenate, ParamSpec, Self, TypeAlias, TypeVar, Unpack, overload
 
-from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.tasks.definitions import AppTasks, TaskArguments
 from zkv.client.tasks.task import AsyncTask, Task
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.aio import AsyncTransaction
+from zkv.client.transactions.blocking import Transaction
 
 P = ParamSpec("P")
 R = TypeVar("R")

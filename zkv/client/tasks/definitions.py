@@ -11,14 +11,14 @@ from weakref import WeakSet
 
 from zkv.client.aio import AsyncClient
 from zkv.client.app_connections import AppConnection, AsyncAppConnection
-from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.client import Client
-from zkv.client.queues import surroundings
+from zkv.client.queues.blocking import surroundings
 from zkv.client.tasks.keys import key_of, require_fitting_key
 from zkv.client.tasks.running_job import RunningJob, use_own_decimal_context
 from zkv.client.tasks.signature import Call, TaskSignature
 from zkv.client.tenants.context import current_tenant
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.aio import AsyncTransaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.core.client.durations import Duration, optional_seconds
 from zkv.core.client.tasks.jobs import TaskJobs
 from zkv.core.client.tasks.options import TaskOptions, task_options

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Generic, TypeVar, cast
 
 from zkv.client.app_connections import AppConnection, AsyncAppConnection
-from zkv.client.queues import wall_ms
+from zkv.client.queues.blocking import wall_ms
 from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.definitions import TaskDefinition

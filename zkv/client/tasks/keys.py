@@ -9,7 +9,7 @@ from enum import Enum
 from fractions import Fraction
 from typing import Any
 
-from zkv.client.memo_arguments import id_as_text, written
+from zkv.client.memoize.arguments import id_as_text, written
 from zkv.client.tasks.signature import Call, TaskSignature
 from zkv.client.tasks.unset_fields import parts_of
 from zkv.errors import InvalidRequest

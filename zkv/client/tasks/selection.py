@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Callable, Iterator
 from typing import TypeAlias
 
-from zkv.client.queues import wall_ms
+from zkv.client.queues.blocking import wall_ms
 from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.definitions import AppTasks

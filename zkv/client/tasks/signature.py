@@ -14,10 +14,10 @@ from typing import Any, Final, NamedTuple, get_type_hints
 
 import msgspec
 
-from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.tasks.dropped_fields import DroppedFields
 from zkv.client.tasks.unset_fields import Unset, mark_unset, unset_fields
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.aio import AsyncTransaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.core.client.codec_types import needs_pydantic
 from zkv.core.client.codecs import ValueCodec
 from zkv.core.formats import apps

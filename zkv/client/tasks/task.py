@@ -6,7 +6,6 @@ from math import ceil
 from typing import Any, Generic, NamedTuple, ParamSpec, Self, TypeVar, overload
 
 from zkv.client.app_connections import AppConnection, AsyncAppConnection
-from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks import tracing
@@ -14,7 +13,8 @@ from zkv.client.tasks.definitions import TaskDefinition
 from zkv.client.tasks.handles import AsyncJobHandle, JobHandle
 from zkv.client.tasks.signature import Call
 from zkv.client.tenants.context import in_tenants_of_call
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.aio import AsyncTransaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.steps import Steps

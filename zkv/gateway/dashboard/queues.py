@@ -6,7 +6,7 @@ from typing import Final, Literal
 import msgspec
 
 from zkv.client.aio import AsyncClient
-from zkv.client.queues import wall_ms
+from zkv.client.queues.blocking import wall_ms
 from zkv.client.runners import run_async
 from zkv.core.client.large_values.reads import get_header
 from zkv.core.client.queues.rows import QueueRows, name_of

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from zkv.client.aio import AsyncClient
-from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.transactions.aio import AsyncTransaction
 from zkv.errors import InvalidRequest, NoSuchTable
 from zkv.gateway.http import limits
 from zkv.gateway.http.call import Call

@@ -6,8 +6,8 @@ A token can be guessed. So the entry names the user of the holder, and no other 
 from hashlib import blake2b
 from typing import Final
 
-from zkv.client.async_locks import AsyncLock
-from zkv.client.locks import lock_owner
+from zkv.client.locks.aio import AsyncLock
+from zkv.client.locks.blocking import lock_owner
 from zkv.core.client.lock_rules import lost_lock
 from zkv.errors import AccessDeniedError, InvalidRequest
 from zkv.gateway.http import arguments as a

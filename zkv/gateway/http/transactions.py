@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from zkv.client.aio import AsyncClient
-from zkv.client.async_transaction import AsyncTransaction, transact
+from zkv.client.transactions.aio import AsyncTransaction, transact
 from zkv.core.access.rules import Right
 from zkv.core.client.transactions.size_limit import require_transaction_size
 from zkv.core.client.transactions.transaction import parts_s

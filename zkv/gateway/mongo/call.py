@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 from bson import Int64
 
 from zkv.client.aio import AsyncClient
-from zkv.client.documents import new_store
+from zkv.client.documents.blocking import new_store
 from zkv.client.runners import start
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import ServerLogin

@@ -8,7 +8,7 @@ import gc
 import sys
 from functools import partial
 
-from zkv.client.async_metering import run_metered
+from zkv.client.documents.async_metering import run_metered
 from zkv.documents.meter import CURRENT, Meter
 from zkv.documents.store.layout.parallel import at_once
 from zkv.gateway.mongo.frames import Request, has_large_body, parse_request

@@ -6,7 +6,7 @@ from math import inf
 from typing import Any, TypeVar
 
 from zkv.client.aio import AsyncClient
-from zkv.client.async_metering import run_metered
+from zkv.client.documents.async_metering import run_metered
 from zkv.client.runners import submit
 from zkv.core.client.request import CommitRequest, Request
 from zkv.core.client.steps import TimeLimited

@@ -15,7 +15,7 @@ import zmq
 
 from zkv.client.arguments import parse_addresses
 from zkv.client.callback_client import CallbackClient, Done
-from zkv.client.socket_loop import SocketLoop
+from zkv.client.io.socket_loop import SocketLoop
 from zkv.core.client.admin import shard_map
 from zkv.core.client.request import Request
 from zkv.errors import Unavailable, ZkvError

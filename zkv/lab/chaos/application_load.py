@@ -13,8 +13,8 @@ from random import Random
 import msgspec
 
 import zkv
-from zkv.client.async_transaction import AsyncTransaction
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.aio import AsyncTransaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.errors import ConditionFailed, Effect, ZkvError
 from zkv.lab.chaos.application_checks import Record, Statement, Transfer
 from zkv.lab.chaos.history_file import now_ns

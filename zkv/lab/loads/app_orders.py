@@ -11,8 +11,8 @@ from functools import partial
 from random import Random
 from typing import Final
 
-from zkv.client.async_queues import AsyncJob
-from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.queues.aio import AsyncJob
+from zkv.client.transactions.aio import AsyncTransaction
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.formats import apps
 from zkv.core.shardmap.key_groups import group_start

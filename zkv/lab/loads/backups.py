@@ -5,8 +5,8 @@ from contextlib import suppress
 from math import ceil
 
 from zkv.client.aio import AsyncClient
-from zkv.client.async_documents import run
-from zkv.client.documents import environment
+from zkv.client.documents.aio import run
+from zkv.client.documents.blocking import environment
 from zkv.documents.store.operations.restores import SavedRow, is_restored_last, restore_catalogue
 from zkv.errors import NoSuchTable
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from zkv.client.documents import environment
+from zkv.client.documents.blocking import environment
 from zkv.client.runners import run_async
 from zkv.core.client.steps import Steps
 from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS

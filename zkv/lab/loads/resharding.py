@@ -5,7 +5,7 @@ from random import Random
 from typing import Final
 
 from zkv.client.aio import AsyncClient
-from zkv.client.documents import environment
+from zkv.client.documents.blocking import environment
 from zkv.client.runners import run_async
 from zkv.core.client import admin
 from zkv.core.shard.descriptor import ShardDescriptor

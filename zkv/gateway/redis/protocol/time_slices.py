@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
-from zkv.client.async_metering import run_metered
+from zkv.client.documents.async_metering import run_metered
 from zkv.core.client.steps import Steps
 from zkv.documents.meter import CURRENT, Meter, NotBrief
 from zkv.gateway import limits

@@ -14,9 +14,9 @@ from random import Random
 from typing import Final
 
 import zkv
-from zkv.client.async_documents import AsyncCollection
-from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.documents.aio import AsyncCollection
 from zkv.client.tenants.context import current_tenant, tenant_if_set
+from zkv.client.transactions.aio import AsyncTransaction
 from zkv.documents.errors import Code, DocumentError
 from zkv.lab.loads.driver import Document
 from zkv.lab.loads.tenants.history import Call, History

@@ -13,7 +13,7 @@ from random import Random
 from typing import Final, TypeVar
 
 from zkv.client.aio import AsyncClient
-from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.transactions.aio import AsyncTransaction
 from zkv.core.formats import apps, tenants
 from zkv.core.shardmap.key_groups import group_start
 from zkv.errors import InvalidRequest, NoSuchTenant, NotPossible, ZkvError

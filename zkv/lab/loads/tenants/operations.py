@@ -8,9 +8,9 @@ from typing import Final, TypeVar
 from zkv.backup.format import ArchivedRow, Content, Rows
 from zkv.backup.tenant_saving import save_tenant
 from zkv.client.aio import AsyncClient
-from zkv.client.async_documents import run
-from zkv.client.documents import new_store
-from zkv.client.queues import surroundings
+from zkv.client.documents.aio import run
+from zkv.client.documents.blocking import new_store
+from zkv.client.queues.blocking import surroundings
 from zkv.core.client.tasks.tenant_jobs import owner_of
 from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.formats import apps, tenants, upkeep

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Coroutine
 from typing import Any, Final
 
-from zkv.client.queues import surroundings
+from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import run_async
 from zkv.core.client.queues.dispatcher import Dispatcher
 from zkv.core.client.retry_policy import is_temporary

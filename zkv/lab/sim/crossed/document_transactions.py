@@ -14,9 +14,9 @@ from functools import partial
 from random import Random
 from typing import Any, Final, NamedTuple, TypeVar
 
-from zkv.client.async_documents import AsyncDatabase
-from zkv.client.async_transaction import AsyncTransaction, transact
-from zkv.client.documents import Scope, new_store
+from zkv.client.documents.aio import AsyncDatabase
+from zkv.client.documents.blocking import Scope, new_store
+from zkv.client.transactions.aio import AsyncTransaction, transact
 from zkv.core.client import admin
 from zkv.core.client.durations import Duration
 from zkv.core.client.request import READ, SCAN, STAMPED, KeyRequest, Request

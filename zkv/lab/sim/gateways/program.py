@@ -6,8 +6,8 @@ from functools import partial
 from typing import Any, cast
 
 from zkv.client.aio import AsyncClient
-from zkv.client.async_io import AsyncIo, Done, set_outcome
-from zkv.client.cache import ClientCache
+from zkv.client.io.async_io import AsyncIo, Done, set_outcome
+from zkv.client.io.read_cache import ClientCache
 from zkv.core.client.loop_shortcuts import CALLS_MAX
 from zkv.core.client.request import KeyRequest, Request
 from zkv.core.client.shortcut import CALL_TYPES

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from zkv.client.async_io import Call
+from zkv.client.io.async_io import Call
 from zkv.core.client.operations import items_bytes
 from zkv.core.client.request import WRITE, ReplyInfo, SharedBatch
 from zkv.core.client.sending.frame_gate import HOLD_MS

@@ -4,7 +4,7 @@ import asyncio
 from contextlib import suppress
 from typing import Final
 
-from zkv.client.documents import environment
+from zkv.client.documents.blocking import environment
 from zkv.lab.loads.driver import Unanswered
 from zkv.lab.loads.load import expect
 from zkv.lab.loads.mongo_load import MongoLoad

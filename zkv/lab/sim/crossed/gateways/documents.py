@@ -11,7 +11,7 @@ from functools import partial
 from random import Random
 from typing import Final
 
-from zkv.client.documents import environment
+from zkv.client.documents.blocking import environment
 from zkv.client.runners import run_async
 from zkv.core.client import admin
 from zkv.documents.errors import Code

@@ -7,7 +7,7 @@ a migration undoes contradicts a history.
 from collections.abc import Sequence
 from typing import Final
 
-from zkv.client.documents import new_store
+from zkv.client.documents.blocking import new_store
 from zkv.client.runners import run_async
 from zkv.documents.migrations import Migration, Outcome, migrate_documents
 from zkv.documents.store.layout.collection import Namespace

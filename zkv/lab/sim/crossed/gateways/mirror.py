@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from bson import Int64
 
-from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.transactions.aio import AsyncTransaction
 from zkv.documents.store.layout import keys, limits
 from zkv.lab.checkers.history import ENDLESS_NS
 from zkv.lab.loads.driver import DATABASE, Document, MongoSession, Refused, Unanswered

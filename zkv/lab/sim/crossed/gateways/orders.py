@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from zkv.client.async_documents import AsyncCollection
-from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.documents.aio import AsyncCollection
+from zkv.client.transactions.aio import AsyncTransaction
 from zkv.core.client import admin
 from zkv.core.client.retry_policy import is_temporary
 from zkv.documents.errors import Code, DocumentError

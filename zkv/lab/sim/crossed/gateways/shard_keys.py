@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from bson import Int64
 
-from zkv.client.documents import environment
+from zkv.client.documents.blocking import environment
 from zkv.client.runners import run_async
 from zkv.core.client import admin
 from zkv.documents.errors import Code

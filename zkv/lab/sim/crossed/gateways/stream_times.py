@@ -13,7 +13,7 @@ from typing import Final
 
 from bson import Int64, Timestamp
 
-from zkv.client.documents import environment
+from zkv.client.documents.blocking import environment
 from zkv.client.runners import run_async
 from zkv.core.client import admin
 from zkv.documents.errors import Code

@@ -2,7 +2,7 @@
 
 from typing import Any, Final, NamedTuple
 
-from zkv.client.async_transaction import AsyncTransaction
+from zkv.client.transactions.aio import AsyncTransaction
 from zkv.documents.errors import Code, DocumentError
 from zkv.lab.loads.driver import DATABASE, Document, MongoSession
 from zkv.lab.loads.mongo_indexes import allowed

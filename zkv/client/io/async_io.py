@@ -17,8 +17,8 @@ from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from zkv.client import guards
-from zkv.client.cache import ClientCache
-from zkv.client.socket_loop import SocketLoop
+from zkv.client.io.read_cache import ClientCache
+from zkv.client.io.socket_loop import SocketLoop
 from zkv.core.client.loop_shortcuts import CALLS_MAX, WITH_OTHERS, Submitted
 from zkv.core.client.request import KeyRequest, LongBatch, Request
 from zkv.core.client.results import Finished

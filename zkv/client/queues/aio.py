@@ -5,12 +5,12 @@ from collections.abc import AsyncIterator
 from types import TracebackType
 from typing import Generic, Self, TypeVar
 
-from zkv.client.async_transaction import AsyncTransaction
-from zkv.client.open_blocks import require_no_transaction
-from zkv.client.queues import Job, JobAttributes, Queue, QueueTransaction, admit, buffer_of, log_outage
+from zkv.client.queues.blocking import Job, JobAttributes, Queue, QueueTransaction, admit, buffer_of, log_outage
 from zkv.client.renewal import AsyncRenewed
 from zkv.client.runners import AsyncAsk, run_async
 from zkv.client.shared_methods import twin_of
+from zkv.client.transactions.aio import AsyncTransaction
+from zkv.client.transactions.open_blocks import require_no_transaction
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
 from zkv.core.client.queues.held_job import HeldJob

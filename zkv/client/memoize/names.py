@@ -13,8 +13,8 @@ from hashlib import blake2b
 from types import CodeType, FunctionType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
-from zkv.client.memo_arguments import class_text, found_by_name, full_name, module_name, text_of, written
-from zkv.client.memo_signatures import without_caches
+from zkv.client.memoize.arguments import class_text, found_by_name, full_name, module_name, text_of, written
+from zkv.client.memoize.signatures import without_caches
 from zkv.core.client.codec_validation import reachable
 from zkv.errors import InvalidRequest
 

@@ -6,12 +6,12 @@ from threading import get_ident
 from types import TracebackType
 from typing import Final, Generic, Self, TypedDict, TypeVar
 
-from zkv.client.job_log import job_logger
-from zkv.client.open_blocks import require_no_transaction
+from zkv.client.queues.job_log import job_logger
 from zkv.client.renewal import Renewed
 from zkv.client.runners import Ask, run
-from zkv.client.same_cluster import AnyAsk
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.blocking import Transaction
+from zkv.client.transactions.open_blocks import require_no_transaction
+from zkv.client.transactions.same_cluster import AnyAsk
 from zkv.core.client.codecs import AnyCodec
 from zkv.core.client.durations import Duration
 from zkv.core.client.queues.endings import Postpone

@@ -16,7 +16,7 @@ import zmq
 
 from zkv import limits
 from zkv.client import guards
-from zkv.client.socket_loop import SocketLoop
+from zkv.client.io.socket_loop import SocketLoop
 from zkv.core.client.request import Request
 from zkv.core.client.retry_policy import ATTEMPT_MS, attempt_ms
 from zkv.core.client.shortcut import LOOK_MS, UNUSUAL, Handover, Shortcut

@@ -1,4 +1,4 @@
-"""Documents for asyncio: `await client.documents("shop").users.insert_one({"name": "ada"})`. See `documents`."""
+"""Documents for asyncio: `await client.documents("shop").users.insert_one({"name": "ada"})`. See `blocking`."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterator, Sequence
@@ -6,9 +6,8 @@ from functools import partial, wraps
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
-from zkv.client.async_metering import run_metered
-from zkv.client.async_transaction import AsyncTransaction, transact
-from zkv.client.documents import (
+from zkv.client.documents.async_metering import run_metered
+from zkv.client.documents.blocking import (
     Collection,
     CollectionAttributes,
     Database,
@@ -22,7 +21,8 @@ from zkv.client.documents import (
 from zkv.client.runners import AsyncAsk, run_async, submit
 from zkv.client.shared_methods import twin_of
 from zkv.client.tenants.context import in_tenants_of_call
-from zkv.client.transaction import require_no_generator
+from zkv.client.transactions.aio import AsyncTransaction, transact
+from zkv.client.transactions.blocking import require_no_generator
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps

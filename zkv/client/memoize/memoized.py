@@ -8,10 +8,10 @@ from contextvars import ContextVar
 from functools import cache, lru_cache, update_wrapper, wraps
 from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, Protocol, Self, TypeVar, cast
 
-from zkv.client.group_keys import GroupKeys
-from zkv.client.locks import lock_owner
-from zkv.client.memo_keys import CallKeys
-from zkv.client.memo_labels import labels_of, result_types, return_type
+from zkv.client.locks.blocking import lock_owner
+from zkv.client.memoize.group_keys import GroupKeys
+from zkv.client.memoize.keys import CallKeys
+from zkv.client.memoize.labels import labels_of, result_types, return_type
 from zkv.client.renewal import AsyncRenewed, Renewed
 from zkv.client.runners import run, run_async, run_to_end
 from zkv.client.shared_methods import twin_of

@@ -8,7 +8,7 @@ from functools import wraps
 from typing import Any, Generic, ParamSpec, TypeVar, cast
 
 from zkv.client.app_connections import AppConnection, AsyncAppConnection
-from zkv.client.memoized import AsyncMemoized, Memoized, MemoizedTransaction, _Function
+from zkv.client.memoize.memoized import AsyncMemoized, Memoized, MemoizedTransaction, _Function
 from zkv.client.runners import run, run_async
 from zkv.client.tenants.context import current_tenant
 from zkv.client.unawaited_writes import mark_as_async

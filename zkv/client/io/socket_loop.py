@@ -13,14 +13,14 @@ from typing import Final
 
 import zmq
 
-from zkv.client import allowed_addresses
 from zkv.client.arguments import LOCAL_ADDRESS, Given, parse_addresses
-from zkv.client.cache import checked_capacity
-from zkv.client.default_address import started_address
 from zkv.client.guards import Collected
-from zkv.client.introduction import PROGRAM
-from zkv.client.open_sockets import Link, OpenSockets
-from zkv.client.refused_handshakes import NO_KEYS, OTHER_KEYS, SecuredPorts
+from zkv.client.io import allowed_addresses
+from zkv.client.io.default_address import started_address
+from zkv.client.io.introduction import PROGRAM
+from zkv.client.io.open_sockets import Link, OpenSockets
+from zkv.client.io.read_cache import checked_capacity
+from zkv.client.io.refused_handshakes import NO_KEYS, OTHER_KEYS, SecuredPorts
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.loop_shortcuts import LoopShortcuts, Submitted
 from zkv.core.client.request import Request

@@ -6,7 +6,7 @@ from typing import Final
 
 import zmq
 
-from zkv.client import refused_handshakes
+from zkv.client.io import refused_handshakes
 from zkv.core.client.liveness import Traffic
 from zkv.core.protocol.key_migration import secured_address
 from zkv.errors import StartError

@@ -4,9 +4,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
 from zkv.client.iterators import ChangeIterator
-from zkv.client.memoized import Memoized, needs_options
+from zkv.client.memoize.memoized import Memoized, needs_options
 from zkv.client.scan_iterators import ScanIterator
-from zkv.client.transaction import Transaction
+from zkv.client.transactions.blocking import Transaction
 from zkv.core.client.changefeeds.changefeed import KEEP_S
 from zkv.core.client.codecs import AnyCodec
 from zkv.core.client.durations import Duration

@@ -9,9 +9,9 @@ from inspect import Parameter
 from itertools import chain, combinations, count, product
 from typing import Any, Final, TypeAlias
 
-from zkv.client.memo_arguments import id_as_text, text_of, written
-from zkv.client.memo_names import function_name
-from zkv.client.memo_signatures import VARIADIC, declared_by, positional_names
+from zkv.client.memoize.arguments import id_as_text, text_of, written
+from zkv.client.memoize.names import function_name
+from zkv.client.memoize.signatures import VARIADIC, declared_by, positional_names
 from zkv.core.client.operations import key_bytes
 from zkv.core.formats import apps
 from zkv.errors import InvalidRequest

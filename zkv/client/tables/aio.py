@@ -4,12 +4,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
 from zkv.client.async_batches import all_keys, converted, is_short, merged, row_slices
-from zkv.client.async_transaction import AsyncTransaction
 from zkv.client.iterators import AsyncChangeIterator
-from zkv.client.memoized import AsyncMemoized, needs_options
+from zkv.client.memoize.memoized import AsyncMemoized, needs_options
 from zkv.client.scan_iterators import AsyncScanIterator
 from zkv.client.shared_methods import twin_of
-from zkv.client.tables import Bound, Table, TableScan, TableTransaction, TableWatch, TableWrites
+from zkv.client.tables.blocking import Bound, Table, TableScan, TableTransaction, TableWatch, TableWrites
+from zkv.client.transactions.aio import AsyncTransaction
 from zkv.core.client.changefeeds.changefeed import KEEP_S
 from zkv.core.client.codecs import AnyCodec
 from zkv.core.client.durations import Duration

@@ -7,9 +7,10 @@ from threading import get_ident
 from types import TracebackType
 from typing import Any, Protocol, Self, TypeVar
 
-from zkv.client import guards, same_cluster
-from zkv.client.open_blocks import TransactionBlock
+from zkv.client import guards
 from zkv.client.runners import Ask, run
+from zkv.client.transactions import same_cluster
+from zkv.client.transactions.open_blocks import TransactionBlock
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes
 from zkv.core.client.steps import Steps

@@ -11,10 +11,10 @@ from collections import deque
 from typing import Any, Final, TypeVar, cast
 
 from zkv.client import guards
-from zkv.client.cache import ClientCache
 from zkv.client.future import ResultFuture, WakeupChain
-from zkv.client.lanes import Lanes
-from zkv.client.socket_loop import SocketLoop
+from zkv.client.io.lanes import Lanes
+from zkv.client.io.read_cache import ClientCache
+from zkv.client.io.socket_loop import SocketLoop
 from zkv.core.client.request import READ, WRITE, KeyRequest, Request
 from zkv.core.client.router import CLOSED
 from zkv.core.client.shortcut import UNUSUAL, Handover

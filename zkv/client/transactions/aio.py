@@ -1,4 +1,4 @@
-"""Transactions of the asyncio client. See `transaction`."""
+"""Transactions of the asyncio client. See `blocking`."""
 
 import asyncio
 import inspect
@@ -6,11 +6,12 @@ from collections.abc import Awaitable, Callable, Iterable
 from types import TracebackType
 from typing import Self, TypeVar
 
-from zkv.client import guards, same_cluster
-from zkv.client.open_blocks import TransactionBlock
+from zkv.client import guards
 from zkv.client.runners import AsyncAsk, run_async
 from zkv.client.shared_methods import twin_of
-from zkv.client.transaction import Transaction, attempts_of
+from zkv.client.transactions import same_cluster
+from zkv.client.transactions.blocking import Transaction, attempts_of
+from zkv.client.transactions.open_blocks import TransactionBlock
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes
 from zkv.core.client.request import Request

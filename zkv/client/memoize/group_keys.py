@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from functools import lru_cache
 
-from zkv.client.memo_keys import CallKeys
+from zkv.client.memoize.keys import CallKeys
 from zkv.core.client.memo_groups import Keys
 from zkv.errors import InvalidRequest
 

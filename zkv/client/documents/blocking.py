@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Any, Concatenate, Generic, NamedTuple, ParamSp
 from bson import ObjectId
 
 from zkv.client import guards, runners
-from zkv.client.declared_models import DeclaredModels
+from zkv.client.documents.declared_models import DeclaredModels
+from zkv.client.documents.slow_query_log import log_slow_query
 from zkv.client.runners import Ask
 from zkv.client.shared_methods import defined_by
-from zkv.client.slow_query_log import log_slow_query
 from zkv.client.tenants.context import ENTRIES, tenants_in
 from zkv.client.tenants.joins import Joins
-from zkv.client.transaction import Transaction, require_no_generator, transact
+from zkv.client.transactions.blocking import Transaction, require_no_generator, transact
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps, mark_awaited
 from zkv.core.client.tenants.tenant import Tenant
@@ -53,8 +53,8 @@ from zkv.errors import AccessDeniedError, InvalidRequest, ZkvError
 from zkv.net import machine
 
 if TYPE_CHECKING:
-    from zkv.client.async_transaction import AsyncTransaction
     from zkv.client.models.blocking import CollectionOpener, TypedCollection
+    from zkv.client.transactions.aio import AsyncTransaction
 
 A = TypeVar("A", bound=Callable[..., Any])  # the `ask` of a client
 F = TypeVar("F", bound=Callable[..., Any])

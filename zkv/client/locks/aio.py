@@ -1,9 +1,9 @@
-"""Locks of the asyncio client. See `locks`."""
+"""Locks of the asyncio client. See `blocking`."""
 
 import asyncio
 from typing import Self
 
-from zkv.client.locks import Lock, LockAttributes, lock_owner
+from zkv.client.locks.blocking import Lock, LockAttributes, lock_owner
 from zkv.client.renewal import AsyncRenewed
 from zkv.client.runners import AsyncAsk, run_async, run_to_end
 from zkv.client.shared_methods import twin_of

@@ -10,7 +10,7 @@ from inspect import Parameter, Signature
 from types import FunctionType
 from typing import Any, Final, NamedTuple
 
-from zkv.client.memo_forwarding import forwards_positions
+from zkv.client.memoize.forwarding import forwards_positions
 
 VARIADIC: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 _RETRYING: Final = ("tenacity", "backoff")  # these pass the arguments on unchanged, through further functions
@@ -19,7 +19,7 @@ _LRU_CACHE: Final = type(cache(len))
 
 def without_caches(function: Any) -> Any:
     """Return the function inside `lru_cache` and `memoize`, which change neither arguments nor results."""
-    while isinstance(function, _LRU_CACHE) or type(function).__module__ == "zkv.client.memoized":
+    while isinstance(function, _LRU_CACHE) or type(function).__module__ == "zkv.client.memoize.memoized":
         function = function.__wrapped__
     return function
 

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from functools import lru_cache, wraps
 from typing import Any, Generic, TypeVar
 
-from zkv.client.async_documents import AsyncCollection
-from zkv.client.documents import Collection, CollectionAttributes, Scope
+from zkv.client.documents.aio import AsyncCollection
+from zkv.client.documents.blocking import Collection, CollectionAttributes, Scope
 from zkv.client.models.aio import AsyncTypedCollection
 from zkv.client.models.blocking import TypedCollection
 from zkv.client.models.indexed_dicts import IndexedMethods

@@ -1,0 +1,1 @@
+"""Locks and leases: rows that exist while their client renews them."""

@@ -1,0 +1,1 @@
+"""The handles of tables, which add a table's name and a codec to the calls of a client."""

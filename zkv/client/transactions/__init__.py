@@ -1,0 +1,1 @@
+"""Transactions and snapshots. The rules are in `zkv.core.client.transactions`."""

@@ -29,7 +29,7 @@ _COPY: Final = "build/mypyc"
 _HOT: Final = (
     *("zkv/core/client", "zkv/core/node", "zkv/core/multiraft", "zkv/core/raft", "zkv/core/shard", "zkv/core/shardmap"),
     *("zkv/core/latency_histogram.py", "zkv/core/loop_delay.py", "zkv/wire", "zkv/storage", "zkv/net"),
-    *("zkv/core/formats", "zkv/client", "zkv/server"),
+    *("zkv/core/apps", "zkv/core/formats", "zkv/client", "zkv/server"),
 )
 # What the Redis gateway runs for the commands of strings, lists and hashes. Each module adds to the time of a build.
 HOT_IN_REDIS: Final = (
@@ -69,8 +69,8 @@ _WITH_ASYNCIO: Final = ("zkv/lab/sim/gateways", "zkv/lab/sim/crossed")  # they h
 _MODELS: Final = "zkv/client/models"  # it takes any values from callers, and has an heir of `list`
 # These take any values from callers, read their frames, make methods, or inherit from classes that are not compiled.
 _TENANTS: Final = (
-    *("zkv/client/tenants/", "zkv/client/memoize/per_tenant.py", "zkv/core/client/memo_tenants.py"),
-    *("zkv/core/client/tenants/", "zkv/core/client/tasks/of_tenants/", "zkv/core/client/tasks/tenant_jobs.py"),
+    *("zkv/client/tenants/", "zkv/client/memoize/per_tenant.py", "zkv/core/apps/memoize/tenants.py"),
+    *("zkv/core/apps/tenants/", "zkv/core/apps/tasks/of_tenants/", "zkv/core/apps/tasks/tenant_jobs.py"),
 )
 # Not compiled: instances of these classes are weakly referenced, or the modules take values from callers and report a
 # wrong type as InvalidRequest, or the simulator replaces their functions.
@@ -87,18 +87,18 @@ _CALLED: Final = (
     *("client/pipeline.py", "client/transactions/same_cluster.py"),
     *(f"zkv/client/tasks/{name}.py" for name in ("decorators", "definitions", "handles", "running_job", "task")),
     *("client/tasks/tracing.py", "client/tasks/unset_fields.py", "client/queues/job_log.py"),
-    *("client/tables.py", "client/tables/blocking.py", "client/queues/blocking.py", "client/codecs.py"),
+    *("client/tables.py", "client/tables/blocking.py", "client/queues/blocking.py"),
     "client/lock_rules.py",  # jobs inherit from it
-    *(f"client/queues/{name}.py" for name in ("claims", "endings", "held_job", "queue", "rows", "settings")),
-    *(f"client/queues/{name}.py" for name in ("dispatcher", "due_jobs", "plain_source", "source", "task_rows")),
+    *(f"apps/queues/{name}.py" for name in ("claims", "endings", "held_job", "queue", "rows", "settings")),
+    *(f"apps/queues/{name}.py" for name in ("dispatcher", "due_jobs", "plain_source", "source", "task_rows")),
     *(
-        f"client/tasks/{name}.py"
+        f"apps/tasks/{name}.py"
         for name in ("cron", "jobs", "subqueues", "options", "overview", "rates", "schedules", "source")
     ),
-    *(f"core/client/tasks/{name}.py" for name in ("changed_limits", "cluster_time", "dates", "queue_source")),
-    *("client/concurrent_steps.py", "client/queues/read_ahead.py"),
-    *("client/app.py", "client/app_connections.py", "client/app_start.py", "documents/declared_models.py"),
-    *("client/lazy.py", "client/memo_entry.py", "client/memo_groups.py"),
+    *(f"core/apps/tasks/{name}.py" for name in ("changed_limits", "cluster_time", "dates", "queue_source")),
+    *("client/concurrent_steps.py", "apps/queues/read_ahead.py"),
+    *("client/app.py", "client/app_connections.py", "apps/start.py", "documents/declared_models.py"),
+    *("client/lazy.py", "apps/memoize/entry.py", "apps/memoize/groups.py"),
     *(f"client/memoize/{name}.py" for name in ("memoized", "keys", "group_keys", "labels", "forwarding")),
     *(f"client/memoize/{name}.py" for name in ("arguments", "names", "signatures")),
     "client/files.py",
@@ -111,8 +111,8 @@ _CALLED: Final = (
     "core/client/operations.py",
     "core/client/admin.py",
     "core/client/durations.py",
-    *(f"core/client/codec_{name}.py" for name in ("diagnosis", "hooks", "shortcuts", "types", "validation")),
-    "core/client/object_state.py",
+    *(f"core/client/codecs/{name}.py" for name in ("diagnosis", "hooks", "shortcuts", "types", "validation")),
+    *("core/client/codecs/object_state.py", "core/client/codecs/value_codec.py"),
     "core/client/changefeeds/cursor.py",
     *("core/client/paging.py", "core/client/read_views/reading.py"),  # their heirs are iterators
     "core/client/scan.py",

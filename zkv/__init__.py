@@ -83,20 +83,20 @@ if TYPE_CHECKING:
     from zkv.client.transactions.blocking import Transaction
     from zkv.client.transactions.snapshots import AsyncSnapshot, Snapshot
     from zkv.core.access.rules import AccessRules
+    from zkv.core.apps.queues.endings import Postpone
+    from zkv.core.apps.queues.queue import DeadLetter, QueueCounts
+    from zkv.core.apps.tasks.listing import ListedJob
+    from zkv.core.apps.tasks.stored_job import JobStatus
     from zkv.core.client import operations as requests
     from zkv.core.client.cache.read_cache import CacheStatistics
     from zkv.core.client.changefeeds.changefeed import Change
-    from zkv.core.client.codecs import Codec
+    from zkv.core.client.codecs.value_codec import Codec
     from zkv.core.client.operations import Receipt
     from zkv.core.client.operations import VersionedValue as Entry
-    from zkv.core.client.queues.endings import Postpone
-    from zkv.core.client.queues.queue import DeadLetter, QueueCounts
     from zkv.core.client.quotas import TableQuota
     from zkv.core.client.scan import VersionedRow
     from zkv.core.client.spread import spread, spread_splits
     from zkv.core.client.tables import TableChange, TableEntry
-    from zkv.core.client.tasks.listing import ListedJob
-    from zkv.core.client.tasks.stored_job import JobStatus
     from zkv.core.client.transactions.snapshot_requests import SnapshotEntry
     from zkv.core.client.transactions.transaction import Appended
     from zkv.core.shardmap.messages import MapSnapshot
@@ -278,16 +278,16 @@ _NAMES: Final = {
     "zkv.core.access.rules": ("AccessRules",),
     "zkv.core.client.cache.read_cache": ("CacheStatistics",),
     "zkv.core.client.changefeeds.changefeed": ("Change",),
-    "zkv.core.client.codecs": ("Codec",),
+    "zkv.core.client.codecs.value_codec": ("Codec",),
     "zkv.core.client.operations": ("Receipt",),
-    "zkv.core.client.queues.endings": ("Postpone",),
-    "zkv.core.client.queues.queue": ("DeadLetter", "QueueCounts"),
+    "zkv.core.apps.queues.endings": ("Postpone",),
+    "zkv.core.apps.queues.queue": ("DeadLetter", "QueueCounts"),
     "zkv.core.client.quotas": ("TableQuota",),
     "zkv.core.client.scan": ("VersionedRow",),
     "zkv.core.client.spread": ("spread", "spread_splits"),
     "zkv.core.client.tables": ("TableChange", "TableEntry"),
-    "zkv.core.client.tasks.listing": ("ListedJob",),
-    "zkv.core.client.tasks.stored_job": ("JobStatus",),
+    "zkv.core.apps.tasks.listing": ("ListedJob",),
+    "zkv.core.apps.tasks.stored_job": ("JobStatus",),
     "zkv.core.client.transactions.snapshot_requests": ("SnapshotEntry",),
     "zkv.core.client.transactions.transaction": ("Appended",),
     "zkv.core.shardmap.messages": ("MapSnapshot",),

@@ -11,9 +11,9 @@ from tests.core.client.large_commits import TABLE
 from zkv.backup.points.ages import Age
 from zkv.backup.points.merging import checked_segment
 from zkv.backup.points.segment import MAGIC, Point
+from zkv.core.apps.queues.rows import QueueRows
 from zkv.core.client import admin
 from zkv.core.client import operations as op
-from zkv.core.client.queues.rows import QueueRows
 
 
 def stop_all_nodes(backup: Backup, seconds: int) -> None:

@@ -15,7 +15,7 @@ from zkv.cli.main import run
 from zkv.client import runners
 from zkv.client.documents import blocking as documents
 from zkv.client.queues.blocking import wall_ms
-from zkv.core.client.queues.rows import QueueRows
+from zkv.core.apps.queues.rows import QueueRows
 from zkv.core.formats import apps
 from zkv.documents.store.layout.collection import Namespace
 from zkv.testing import run_jobs

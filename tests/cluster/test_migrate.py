@@ -27,11 +27,11 @@ from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import run
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import make_verifier
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks.cluster_time import ClusterTime
+from zkv.core.apps.tasks.inventory import stored_schedules
+from zkv.core.apps.tasks.schedules import Schedules
 from zkv.core.client import operations
-from zkv.core.client.queues.task_rows import TaskRows
-from zkv.core.client.tasks.cluster_time import ClusterTime
-from zkv.core.client.tasks.inventory import stored_schedules
-from zkv.core.client.tasks.schedules import Schedules
 from zkv.core.client.users import requests as users
 from zkv.documents.store.layout.collection import Namespace
 from zkv.testing import Cluster, run_jobs

@@ -9,7 +9,7 @@ from zkv.backup.format import ArchivedTable
 from zkv.backup.restoring import Restore
 from zkv.cli.main import run
 from zkv.client.runners import run as run_steps
-from zkv.core.client.queues.rows import QueueRows, Record
+from zkv.core.apps.queues.rows import QueueRows, Record
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster

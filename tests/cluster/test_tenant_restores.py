@@ -20,7 +20,7 @@ from zkv.backup.points.recording import Recorder, record_point
 from zkv.cli.main import run
 from zkv.client import runners
 from zkv.client.queues.blocking import wall_ms
-from zkv.core.client.tenants import directory
+from zkv.core.apps.tenants import directory
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.documents.store.operations.tenant_drops import delete_remains
 from zkv.testing import Cluster, run_jobs

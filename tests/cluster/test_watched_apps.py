@@ -9,7 +9,7 @@ from tests.cluster.users import PASSWORD, target
 from zkv.cli.main import run
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import make_verifier
-from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.client.users import requests as users
 from zkv.core.prometheus import Metrics
 from zkv.gateway.cluster_state import read_cluster_state

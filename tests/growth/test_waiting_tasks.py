@@ -9,14 +9,14 @@ import pytest
 from tests.growth.cluster import CountedCluster, pass_time
 from tests.growth.meters import MESSAGES, ROWS, TOMBSTONES
 from zkv.client.runners import run_async
-from zkv.core.client.queues.dispatcher import Dispatcher
-from zkv.core.client.queues.endings import Ending, Way
-from zkv.core.client.queues.settings import Surroundings
-from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.apps.queues.dispatcher import Dispatcher
+from zkv.core.apps.queues.endings import Ending, Way
+from zkv.core.apps.queues.settings import Surroundings
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks.jobs import TaskJobs, new_job
+from zkv.core.apps.tasks.options import TaskOptions, task_options
+from zkv.core.apps.tasks.source import task_sources
 from zkv.core.client.steps import Pause
-from zkv.core.client.tasks.jobs import TaskJobs, new_job
-from zkv.core.client.tasks.options import TaskOptions, task_options
-from zkv.core.client.tasks.source import task_sources
 from zkv.core.formats import apps
 from zkv.lab.sim.processes.operation import SimOperation
 from zkv.lab.sim.worker import SimWorker

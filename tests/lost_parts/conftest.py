@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.core.client.tasks.task_site import TaskSite
+from tests.core.apps.tasks.task_site import TaskSite
 
 
 @pytest.fixture(scope="module")

@@ -6,14 +6,14 @@ from random import Random
 import pytest
 from bson import ObjectId
 
-from tests.core.client.tasks import tenant_site
+from tests.core.apps.tasks import tenant_site
 from tests.lost_parts.ranges import some_range, table_named, with_clients
+from zkv.core.apps.queues.rows import QueueRows
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks.options import task_options
 from zkv.core.client import operations as ops
-from zkv.core.client.queues.rows import QueueRows
-from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Pause, result_of
-from zkv.core.client.tasks.options import task_options
 from zkv.core.formats import apps, queues, tasks
 from zkv.documents.environment import Environment
 from zkv.lost_parts.losses import Loss, has_key

@@ -7,12 +7,12 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from tests.core.client.queue_site import Site
+from tests.core.apps.queue_site import Site
 from tests.gateway.http import memory_gateway
 from tests.gateway.http.memory_gateway import MemoryGateway
 from zkv.client.runners import run_async
+from zkv.core.apps.queues.rows import QueueRows, Record
 from zkv.core.client import admin
-from zkv.core.client.queues.rows import QueueRows, Record
 from zkv.core.formats import apps
 from zkv.errors import Unavailable
 from zkv.gateway.queue_search import AppSearch, read_app_queues, read_queues

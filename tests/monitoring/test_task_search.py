@@ -2,14 +2,14 @@
 
 import pytest
 
-from tests.core.client.tasks import tenant_site
-from tests.core.client.tasks.conftest import shared_site, site
-from tests.core.client.tasks.task_site import TaskSite
-from zkv.core.client.queues.endings import Ending, Way
-from zkv.core.client.queues.task_rows import TaskRows
+from tests.core.apps.tasks import tenant_site
+from tests.core.apps.tasks.conftest import shared_site, site
+from tests.core.apps.tasks.task_site import TaskSite
+from zkv.core.apps.queues.endings import Ending, Way
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks.options import TaskOptions, task_options
+from zkv.core.apps.tasks.pauses import pause, resume
 from zkv.core.client.steps import result_of
-from zkv.core.client.tasks.options import TaskOptions, task_options
-from zkv.core.client.tasks.pauses import pause, resume
 from zkv.core.formats import tasks
 from zkv.core.shard.commands import Delete, Put
 from zkv.monitoring import task_search

@@ -2,7 +2,7 @@
 
 from tests.mutants.mutant import Edit, Mutant
 
-_ENDINGS = "zkv/core/client/queues/endings.py"
+_ENDINGS = "zkv/core/apps/queues/endings.py"
 
 
 def _fault(name: str, breaks: str, edit: Edit, tests: str = "tests/worker/test_attempts.py") -> Mutant:

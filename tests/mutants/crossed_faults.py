@@ -44,7 +44,7 @@ FAULTS = (
                 "return Layout()",
             ),
             Edit(
-                "zkv/core/client/queues/held_job.py",
+                "zkv/core/apps/queues/held_job.py",
                 "isinstance(failure, LeaseLost | QuotaExceeded)",
                 "isinstance(failure, LeaseLost)",
             ),
@@ -56,14 +56,14 @@ FAULTS = (
         "memoized result is stored without its claim",
         "memoize",
         "a call returns a result from before an acknowledged invalidation",
-        (Edit("zkv/core/client/memo_entry.py", "if_version=self._held(), ", ""),),
+        (Edit("zkv/core/apps/memoize/entry.py", "if_version=self._held(), ", ""),),
         include=_CROSSED,
     ),
     Mutant(
         "new generation of memoized results repeats a token",
         "memoize",
         "a result from before the invalidation of its group counts again",
-        (Edit("zkv/core/client/memo_groups.py", 'b"%d %b %b" % (self._reads, owner, key)', "key"),),
+        (Edit("zkv/core/apps/memoize/groups.py", 'b"%d %b %b" % (self._reads, owner, key)', "key"),),
         include=_CROSSED,
     ),
 )

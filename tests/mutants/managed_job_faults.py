@@ -9,7 +9,7 @@ def _fault(name: str, rule: str, breaks: str, module: str, old: str, new: str) -
         name,
         rule,
         breaks,
-        (Edit(f"zkv/core/client/tasks/{module}.py", old, new),),
+        (Edit(f"zkv/core/apps/tasks/{module}.py", old, new),),
         include=("crossed", "managed jobs", *events),
     )
 

@@ -2,7 +2,7 @@
 
 from tests.mutants.mutant import Edit, Mutant
 
-_QUEUES = "zkv/core/client/queues/"
+_QUEUES = "zkv/core/apps/queues/"
 
 FAULTS = (
     Mutant(

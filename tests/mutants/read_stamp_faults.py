@@ -112,7 +112,7 @@ FAULTS = (
     _slower("counts of collections are reserved", _OF_REPETITIONS, _RESERVED, "(is_read and found", "(found"),
     _slower(
         "counts of tasks are reserved",
-        "tests/core/client/tasks/test_repeated_jobs.py",
+        "tests/core/apps/tasks/test_repeated_jobs.py",
         _RESERVED,
         "is_read or not is_task_bookkeeping(key)",
         "True",

@@ -14,8 +14,8 @@ _TESTS = {
 
 
 def _fault(name: str, rule: str, breaks: str, module: str, old: str, new: str) -> Mutant:
-    edit = Edit(f"zkv/core/client/tasks/{module}.py", old, new)
-    tests = (f"tests/core/client/tasks/test_{_TESTS[rule]}.py",)
+    edit = Edit(f"zkv/core/apps/tasks/{module}.py", old, new)
+    tests = (f"tests/core/apps/tasks/test_{_TESTS[rule]}.py",)
     return Mutant(name, rule, breaks, (edit,), seeds=0, tests=tests, why="few seeds have tasks; a test forces the case")
 
 
@@ -40,9 +40,9 @@ FAULTS = (
         "worker overlooks a gap in its lease",
         "80",
         "a job goes on beside its repetition",
-        (Edit("zkv/core/client/tasks/held.py", "self.ttl_ms, self.version)", "self.ttl_ms)"),),
+        (Edit("zkv/core/apps/tasks/held.py", "self.ttl_ms, self.version)", "self.ttl_ms)"),),
         seeds=0,
-        tests=("tests/core/client/tasks/test_lost_leases.py",),
+        tests=("tests/core/apps/tasks/test_lost_leases.py",),
         why="few seeds have tasks; a test forces the case",
     ),
     _fault(

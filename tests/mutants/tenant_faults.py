@@ -6,8 +6,8 @@ _STORE = "zkv/documents/store/"
 _TENANCY = _STORE + "catalogue/tenancy.py"
 _DROPS = _STORE + "operations/tenant_drops.py"
 _RESTORES = _STORE + "operations/tenant_restores.py"
-_JOBS = "zkv/core/client/tasks/of_tenants/"
-_RESULTS = "zkv/core/client/memo_tenants.py"
+_JOBS = "zkv/core/apps/tasks/of_tenants/"
+_RESULTS = "zkv/core/apps/memoize/tenants.py"
 
 
 def _simulated(name: str, rule: str, breaks: str, edit: Edit) -> Mutant:
@@ -61,7 +61,7 @@ FAULTS = (
         "103",
         "a job of a dropped tenant starts",
         Edit(_JOBS + "claims.py", "[*checks.values(), *further]", "further"),
-        "tests/core/client/tasks/test_tenants.py",
+        "tests/core/apps/tasks/test_tenants.py",
     ),
     _simulated(
         "job is not bound to the id of its tenant",

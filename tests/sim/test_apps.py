@@ -10,11 +10,11 @@ import pytest
 from tests.growth.cluster import CountedCluster, pass_time
 from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import run_async
+from zkv.core.apps.queues.dispatcher import Dispatcher
+from zkv.core.apps.queues.endings import Ending, Way
+from zkv.core.apps.tasks.options import task_options
+from zkv.core.apps.tasks.source import task_sources
 from zkv.core.client import admin
-from zkv.core.client.queues.dispatcher import Dispatcher
-from zkv.core.client.queues.endings import Ending, Way
-from zkv.core.client.tasks.options import task_options
-from zkv.core.client.tasks.source import task_sources
 from zkv.core.formats import apps
 from zkv.core.protocol.quotas import WhenFull
 from zkv.errors import InvalidRequest, OutOfDiskSpace, QuotaExceeded, ZkvError

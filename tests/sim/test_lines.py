@@ -7,9 +7,9 @@ import pytest
 
 from tests.growth.cluster import CountedCluster, pass_time
 from zkv.client.runners import run_async
+from zkv.core.apps.queues.queue import WorkQueue
+from zkv.core.apps.queues.settings import Policy, Surroundings
 from zkv.core.client.lock_rules import LockState
-from zkv.core.client.queues.queue import WorkQueue
-from zkv.core.client.queues.settings import Policy, Surroundings
 from zkv.lab.links import HostLink
 from zkv.lab.sim.processes.operation import SimOperation
 

@@ -3,8 +3,8 @@
 import zkv
 from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import run
-from zkv.core.client.queues.dispatcher import Dispatcher
-from zkv.core.client.tasks.source import task_sources
+from zkv.core.apps.queues.dispatcher import Dispatcher
+from zkv.core.apps.tasks.source import task_sources
 from zkv.testing import run_jobs
 
 

@@ -16,8 +16,8 @@ from zkv.cli.cluster.status import load_whole_state
 from zkv.client.runners import run
 from zkv.core.access.rules import Right
 from zkv.core.access.scram import make_verifier
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.steps import Pause
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.client.users import requests as users
 from zkv.core.formats import apps, tenants
 from zkv.documents.store.operations import tenant_drops

@@ -14,10 +14,10 @@ from itertools import islice
 import zkv
 from zkv.cli.main import run
 from zkv.client.queues.blocking import surroundings, wall_ms
-from zkv.core.client.queues.held_job import dead_letter
-from zkv.core.client.queues.task_rows import TaskRows
-from zkv.core.client.tasks.jobs import new_job
-from zkv.core.client.tasks.options import task_options
+from zkv.core.apps.queues.held_job import dead_letter
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks.jobs import new_job
+from zkv.core.apps.tasks.options import task_options
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.lab.bench.resource_usage import cpu_s_of
 from zkv.testing import Cluster

@@ -6,8 +6,8 @@ from typing import Any
 
 from tools.reference.markdown import names, prose, table
 from zkv.core import prometheus
+from zkv.core.apps.queues.queue import QueueCounts
 from zkv.core.client.cache.read_cache import ReadCache
-from zkv.core.client.queues.queue import QueueCounts
 from zkv.core.latency_histogram import LatencyHistogram
 from zkv.core.shardmap.messages import MapSnapshot, Partitioner, TableInfo
 from zkv.core.shardmap.shard_map import ShardMap

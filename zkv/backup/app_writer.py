@@ -12,12 +12,12 @@ from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Rows, rows_in
 from zkv.backup.queues import pauses_for, saved_clocks
 from zkv.backup.tenant_writer import ChosenTenant
 from zkv.client.documents import blocking as documents
-from zkv.core.client.queues.rows import name_of
-from zkv.core.client.queues.task_rows import TaskRows
-from zkv.core.client.tasks import pauses
-from zkv.core.client.tasks.inventory import stored_queues
-from zkv.core.client.tenants import directory
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.queues.rows import name_of
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks import pauses
+from zkv.core.apps.tasks.inventory import stored_queues
+from zkv.core.apps.tenants import directory
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import apps, tasks, tenants, upkeep
 from zkv.core.formats.queues import pause_key_of
 from zkv.core.shardmap.partitioner import after_prefix

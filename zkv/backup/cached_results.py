@@ -10,8 +10,8 @@ from typing import Final
 import zkv
 from zkv.backup.format import Content, Rows
 from zkv.client.runners import run
-from zkv.core.client.memo_deletion import drop_results, drop_results_of_app, drop_results_of_tenant
-from zkv.core.client.tenants import directory
+from zkv.core.apps.memoize.deletion import drop_results, drop_results_of_app, drop_results_of_tenant
+from zkv.core.apps.tenants import directory
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.shard.large_values.messages import StoredValue
 from zkv.errors import Conflict

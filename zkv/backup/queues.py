@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 import zkv
 from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Rows
+from zkv.core.apps.queues import rows as queues
 from zkv.core.client import operations as ops
-from zkv.core.client.queues import rows as queues
 from zkv.core.formats import apps
 from zkv.core.formats.queues import DELIMITER, pause_key_of
 from zkv.errors import ConditionFailed

@@ -34,9 +34,9 @@ from zkv.backup.tables import create_table, raise_versions, require_admin, requi
 from zkv.backup.tenant_writer import ChosenTenant, TenantWriter
 from zkv.backup.users import has_users, restore_access
 from zkv.client.documents import blocking as documents
+from zkv.core.apps.start import AppStart, create_documents_table
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client import admin
-from zkv.core.client.app_start import AppStart, create_documents_table
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.formats import tenants
 from zkv.core.formats.apps import app_prefix
 from zkv.core.formats.documents import RESTORE_MARK

@@ -8,8 +8,8 @@ from msgspec import structs
 
 from zkv.backup.format import ArchivedTable, Header, HeaderWithQuotas, TenantHeader
 from zkv.client.tenants.context import name_text
+from zkv.core.apps.start import require_app_name
 from zkv.core.client import admin
-from zkv.core.client.app_start import require_app_name
 from zkv.core.formats import tenants
 from zkv.core.formats.redis import is_redis_database
 from zkv.core.formats.tables import is_of_gateways

@@ -8,10 +8,10 @@ from collections.abc import Callable, Sequence
 
 from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Rows, TenantHeader
 from zkv.backup.saving import read_parts
+from zkv.core.apps.tasks import tenant_jobs
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.read_views.ranges import Pages, Snapshot, StoredRow, first_bytes, take_snapshot
 from zkv.core.client.steps import Steps
-from zkv.core.client.tasks import tenant_jobs
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.client.transactions.reads import ReadValue
 from zkv.core.formats import apps
 from zkv.core.formats.queues import DELIMITER

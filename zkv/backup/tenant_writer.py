@@ -9,9 +9,9 @@ import zkv
 from zkv.backup.format import Content, LargePart, with_keys
 from zkv.client.documents import blocking as documents
 from zkv.client.queues.blocking import surroundings
-from zkv.core.client.tasks import tenant_jobs
-from zkv.core.client.tenants import directory
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.tasks import tenant_jobs
+from zkv.core.apps.tenants import directory
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import apps, tenants
 from zkv.documents.store.layout.requests import Steps, if_table
 from zkv.documents.store.operations.collection_restores import SavedTenant

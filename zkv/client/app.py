@@ -21,13 +21,13 @@ from zkv.client.tasks.selection import JobSelection, paused_queues, set_paused
 from zkv.client.tenant_directory import Tenants
 from zkv.client.tenants.context import TenantBlock, TenantName, is_per_tenant
 from zkv.client.transactions.blocking import Transaction
-from zkv.core.client.app_start import AppStart
-from zkv.core.client.codecs import AnyCodec, Codec
+from zkv.core.apps.memoize.entry import MemoPolicy
+from zkv.core.apps.queues.queue import WorkQueue
+from zkv.core.apps.queues.settings import policy_of
+from zkv.core.apps.start import AppStart
+from zkv.core.apps.tasks.listing import ListedState
+from zkv.core.client.codecs.value_codec import AnyCodec, Codec
 from zkv.core.client.durations import Duration
-from zkv.core.client.memo_entry import MemoPolicy
-from zkv.core.client.queues.queue import WorkQueue
-from zkv.core.client.queues.settings import policy_of
-from zkv.core.client.tasks.listing import ListedState
 from zkv.core.formats import apps
 from zkv.net import machine
 from zkv.net.clock import now_ms

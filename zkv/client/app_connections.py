@@ -10,10 +10,10 @@ from weakref import WeakSet
 from zkv.client import runners
 from zkv.client.future import ResultFuture
 from zkv.client.lazy import require_allowed
-from zkv.core.client.app_start import AppStart
+from zkv.core.apps.start import AppStart
+from zkv.core.apps.tenants.tenant import KnownTenants
 from zkv.core.client.durations import Duration
 from zkv.core.client.request import KeyRequest, Request
-from zkv.core.client.tenants.tenant import KnownTenants
 from zkv.core.formats import apps
 
 if TYPE_CHECKING:

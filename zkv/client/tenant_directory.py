@@ -11,10 +11,10 @@ from zkv.client.tenants.context import TenantName, name_text
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.transactions.blocking import Transaction
 from zkv.client.unawaited_writes import awaited_before_commit
+from zkv.core.apps.tasks.tenant_jobs import release_jobs
+from zkv.core.apps.tenants import directory
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.steps import Steps
-from zkv.core.client.tasks.tenant_jobs import release_jobs
-from zkv.core.client.tenants import directory
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import InvalidRequest
 

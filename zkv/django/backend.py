@@ -10,7 +10,7 @@ from django.core.exceptions import ImproperlyConfigured
 from zkv.client.app import App
 from zkv.client.runners import run
 from zkv.client.tasks.definitions import TaskDefinition
-from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.django.framework import (
     BaseTaskBackend,
     Task,

@@ -12,7 +12,7 @@ from django.db import connections, reset_queries
 
 from zkv.client.app import App
 from zkv.client.tasks.running_job import RunningJob, current_job
-from zkv.core.client.queues.endings import Way, ending_of
+from zkv.core.apps.queues.endings import Way, ending_of
 from zkv.django.framework import Task, TaskContext, TaskResult, TaskResultStatus, signals
 from zkv.django.results import Attempt, AttemptRow, Call, Success, as_json, task_result
 

@@ -10,10 +10,10 @@ from contextlib import suppress
 from itertools import count
 from typing import Final
 
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.read_views.ranges import first_bytes, live_pages, take_snapshot
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.formats import tenants
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Increment, Put, PutIf

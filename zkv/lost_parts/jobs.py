@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
+from zkv.core.apps.queues.held_job import dead_letter
+from zkv.core.apps.queues.rows import QueueRows, Record, name_of
+from zkv.core.apps.queues.task_rows import TaskRows, rows_of
 from zkv.core.client.concurrent_steps import concurrently
-from zkv.core.client.queues.held_job import dead_letter
-from zkv.core.client.queues.rows import QueueRows, Record, name_of
-from zkv.core.client.queues.task_rows import TaskRows, rows_of
 from zkv.core.client.read_views.ranges import first_bytes, live_pages, take_snapshot
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps

@@ -7,10 +7,10 @@ tenant row with another ID, because a newer tenant of that name would see the ol
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from zkv.core.apps.tenants import directory
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.read_views.ranges import Snapshot, live_pages
 from zkv.core.client.steps import Steps
-from zkv.core.client.tenants import directory
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.formats import apps, collection_ids, tenants, upkeep
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.commands import Delete, PutIf

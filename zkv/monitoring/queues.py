@@ -12,17 +12,17 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from zkv.core.apps.queues.queue import QueueCounts, counts_of
+from zkv.core.apps.queues.rows import QueueRows, Record, Span, name_of
+from zkv.core.apps.queues.task_rows import TaskRows, rows_of
+from zkv.core.apps.tasks.listing import present_tenants, tenants_of
+from zkv.core.apps.tasks.of_tenants.whole_queue import parts_of
+from zkv.core.apps.tasks.pauses import is_paused
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.large_values.reads import get_header, read_range
-from zkv.core.client.queues.queue import QueueCounts, counts_of
-from zkv.core.client.queues.rows import QueueRows, Record, Span, name_of
-from zkv.core.client.queues.task_rows import TaskRows, rows_of
 from zkv.core.client.scan import Scan, ScanPage, ScanRow, encode_cursor
 from zkv.core.client.steps import Steps, result_of
-from zkv.core.client.tasks.listing import present_tenants, tenants_of
-from zkv.core.client.tasks.of_tenants.whole_queue import parts_of
-from zkv.core.client.tasks.pauses import is_paused
 from zkv.core.formats import apps, tenants
 from zkv.core.formats.queues import BODY, DELIMITER, LEASE, OF_QUEUE, OF_QUEUE_IF_EMPTY, prefix_of
 from zkv.core.formats.tasks import NONCE_BYTES, tenant_in

@@ -8,17 +8,17 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
+from zkv.core.apps.queues.rows import Record, Span
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks.inventory import stored_queues
+from zkv.core.apps.tasks.listing import present_tenants, tenants_of
+from zkv.core.apps.tasks.of_tenants.whole_queue import parts_of
+from zkv.core.apps.tasks.overview import read_overview
+from zkv.core.apps.tasks.pauses import is_paused
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
-from zkv.core.client.queues.rows import Record, Span
-from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps, result_of
-from zkv.core.client.tasks.inventory import stored_queues
-from zkv.core.client.tasks.listing import present_tenants, tenants_of
-from zkv.core.client.tasks.of_tenants.whole_queue import parts_of
-from zkv.core.client.tasks.overview import read_overview
-from zkv.core.client.tasks.pauses import is_paused
 from zkv.core.formats import apps, tasks, tenants
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import CodecError, InvalidRequest

@@ -8,13 +8,13 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from zkv import limits
+from zkv.core.apps.queues.rows import Record
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks.listing import present_tenants, tenants_of
+from zkv.core.apps.tasks.of_tenants.whole_queue import parts_of
+from zkv.core.apps.tasks.overview import Overview, read_overview
 from zkv.core.client.concurrent_steps import concurrently
-from zkv.core.client.queues.rows import Record
-from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.steps import Steps
-from zkv.core.client.tasks.listing import present_tenants, tenants_of
-from zkv.core.client.tasks.of_tenants.whole_queue import parts_of
-from zkv.core.client.tasks.overview import Overview, read_overview
 from zkv.core.formats.tasks import tenant_in
 
 _PARTITION_ROWS: Final = 200

@@ -7,10 +7,10 @@ from typing import Any, Final
 from zkv.client.app import App
 from zkv.client.async_app import AsyncApp
 from zkv.client.runners import run, run_async
-from zkv.core.client.queues.dispatcher import Dispatcher
-from zkv.core.client.queues.endings import Ending
+from zkv.core.apps.queues.dispatcher import Dispatcher
+from zkv.core.apps.queues.endings import Ending
+from zkv.core.apps.tasks.queue_source import TaskSource
 from zkv.core.client.steps import Steps
-from zkv.core.client.tasks.queue_source import TaskSource
 from zkv.errors import JobFailed
 from zkv.worker.app_program import AppProgram
 from zkv.worker.attempt import Attempt

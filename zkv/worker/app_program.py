@@ -22,11 +22,11 @@ from zkv.client.tasks.signature import Call, WouldDrop
 from zkv.client.tenants.context import only
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.transactions.blocking import Transaction
-from zkv.core.client.queues.endings import Ending, Way, ending_of
-from zkv.core.client.queues.source import Source
-from zkv.core.client.tasks.held import TaskJob
-from zkv.core.client.tasks.source import task_sources
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.queues.endings import Ending, Way, ending_of
+from zkv.core.apps.queues.source import Source
+from zkv.core.apps.tasks.held import TaskJob
+from zkv.core.apps.tasks.source import task_sources
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.transactions.hot_rows import of_kind
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats.tasks import PER_TENANT, tenant_in, tick_in, without_tenant

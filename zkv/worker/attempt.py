@@ -16,7 +16,7 @@ from typing import Any, NoReturn
 from zkv.client import guards
 from zkv.client.tasks.definitions import wraps_coroutine
 from zkv.client.tasks.running_job import use_own_decimal_context
-from zkv.core.client.queues.endings import Ending, Way, error_text, require_has_run
+from zkv.core.apps.queues.endings import Ending, Way, error_text, require_has_run
 from zkv.worker.dropped_coroutines import ON_DROPPED
 from zkv.worker.log import log_failure
 

@@ -9,7 +9,7 @@ from typing import Final, Generic, NamedTuple, TypeVar
 
 import msgspec
 
-from zkv.core.client.queues.endings import Ending
+from zkv.core.apps.queues.endings import Ending
 
 T = TypeVar("T")
 REVOKED: Final = b""  # in place of a claim: the runner must cancel the coroutine that it got with this number

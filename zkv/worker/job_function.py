@@ -11,7 +11,7 @@ from zkv.client.client import Client
 from zkv.client.queues.aio import AsyncJob
 from zkv.client.queues.blocking import Job
 from zkv.client.tasks.definitions import require_no_generator
-from zkv.core.client.codecs import codec_for
+from zkv.core.client.codecs.value_codec import codec_for
 from zkv.errors import InvalidRequest
 
 

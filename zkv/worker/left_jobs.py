@@ -4,7 +4,7 @@ from contextlib import suppress
 from math import inf
 from typing import Final
 
-from zkv.core.client.queues.endings import Ending, Way
+from zkv.core.apps.queues.endings import Ending, Way
 from zkv.errors import InvalidRequest
 from zkv.worker.log import LOG
 

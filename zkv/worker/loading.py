@@ -14,7 +14,7 @@ from zkv.client.async_app import AsyncApp
 from zkv.client.runners import run
 from zkv.client.tasks.definitions import AppTasks
 from zkv.client.tasks.task import TaskAttributes
-from zkv.core.client.queues.source import OUTAGE_PAUSE_S
+from zkv.core.apps.queues.source import OUTAGE_PAUSE_S
 from zkv.core.client.retry_policy import is_temporary
 from zkv.errors import InvalidRequest, ZkvError
 from zkv.worker.app_program import AppProgram

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
-from zkv.core.client.queues.endings import Ending, Way, ending_after_exit
+from zkv.core.apps.queues.endings import Ending, Way, ending_after_exit
 from zkv.errors import StartError
 from zkv.worker.log import LOG, log_failure
 from zkv.worker.program import Program

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Protocol
 
 from zkv.client.aio import AsyncClient
-from zkv.core.client.queues.source import Source
+from zkv.core.apps.queues.source import Source
 from zkv.worker.attempt import Attempt
 
 

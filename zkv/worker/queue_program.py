@@ -9,12 +9,12 @@ from zkv.client.aio import AsyncClient
 from zkv.client.lazy import AsyncLazyClient, LazyClient
 from zkv.client.queues.aio import AsyncJob
 from zkv.client.queues.blocking import Job, work_queue
-from zkv.core.client.queues.endings import Ending
-from zkv.core.client.queues.held_job import HeldJob
-from zkv.core.client.queues.queue import WorkQueue
-from zkv.core.client.queues.rows import Record
-from zkv.core.client.queues.settings import policy_of
-from zkv.core.client.queues.source import Source
+from zkv.core.apps.queues.endings import Ending
+from zkv.core.apps.queues.held_job import HeldJob
+from zkv.core.apps.queues.queue import WorkQueue
+from zkv.core.apps.queues.rows import Record
+from zkv.core.apps.queues.settings import policy_of
+from zkv.core.apps.queues.source import Source
 from zkv.errors import InvalidRequest
 from zkv.net.clock import now_ms
 from zkv.worker.attempt import Attempt

@@ -13,7 +13,7 @@ from tests.cluster.waits import wait_until
 from zkv import limits
 from zkv.client.runners import run
 from zkv.client.tenants.context import current_tenant
-from zkv.core.client.memo_deletion import drop_results_of_tenant
+from zkv.core.apps.memoize.deletion import drop_results_of_tenant
 from zkv.core.client.request import AdminRequest, CommitRequest
 from zkv.core.formats import apps, tenants
 

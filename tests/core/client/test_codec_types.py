@@ -11,7 +11,7 @@ import pytest
 from pydantic import BaseModel, ConfigDict, Field, RootModel, SecretStr, computed_field, create_model
 from typing_extensions import TypeAliasType
 
-from zkv.core.client.codecs import ValueCodec
+from zkv.core.client.codecs.value_codec import ValueCodec
 from zkv.errors import CodecError, InvalidRequest
 
 

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from zkv.core.client.codecs import ValueCodec
+from zkv.core.client.codecs.value_codec import ValueCodec
 from zkv.errors import CodecError, InvalidRequest
 
 

@@ -22,8 +22,8 @@ from bson import SON, ObjectId
 from pydantic import BaseModel, Field, HttpUrl, PositiveInt, PrivateAttr, SecretStr, create_model
 
 from zkv.client.tasks.signature import Call, TaskSignature
-from zkv.core.client.codec_diagnosis import changed_part
-from zkv.core.client.codecs import ValueCodec
+from zkv.core.client.codecs.diagnosis import changed_part
+from zkv.core.client.codecs.value_codec import ValueCodec
 from zkv.errors import CodecError
 
 T = TypeVar("T")

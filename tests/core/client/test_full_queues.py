@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from tests.core.client.queue_site import Site
+from tests.core.apps.queue_site import Site
 from zkv import limits
+from zkv.core.apps.queues.queue import WorkQueue
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
-from zkv.core.client.queues.queue import WorkQueue
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.protocol.quotas import WhenFull

@@ -8,8 +8,8 @@ from pydantic import BaseModel
 
 from zkv.client.memoize.arguments import written
 from zkv.client.models.building import build
-from zkv.core.client.codec_diagnosis import changed_part
-from zkv.core.client.codec_types import json_functions
+from zkv.core.client.codecs.diagnosis import changed_part
+from zkv.core.client.codecs.types import json_functions
 
 
 @dataclass

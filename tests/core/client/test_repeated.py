@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from tests.core.client.queue_site import Site
+from tests.core.apps.queue_site import Site
 from zkv import limits
 from zkv.core.client import admin
 from zkv.core.client import operations as op

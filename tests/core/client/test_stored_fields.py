@@ -17,8 +17,8 @@ from tests.released.usage.models import Phone
 from zkv.client.models.shapes import Shape
 from zkv.client.models.values import WrittenValues
 from zkv.client.tasks.signature import Call, TaskSignature
-from zkv.core.client.codec_diagnosis import changed_part
-from zkv.core.client.codecs import ValueCodec
+from zkv.core.client.codecs.diagnosis import changed_part
+from zkv.core.client.codecs.value_codec import ValueCodec
 from zkv.errors import CodecError
 
 T = TypeVar("T")

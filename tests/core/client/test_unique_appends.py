@@ -5,13 +5,13 @@ from typing import Any
 
 import pytest
 
-from tests.core.client.queue_site import Site
+from tests.core.apps.queue_site import Site
 from tests.core.node.requests import ME, results
 from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import atomic_group
 from zkv import limits
+from zkv.core.apps.queues.queue import WorkQueue
 from zkv.core.client import operations as ops
-from zkv.core.client.queues.queue import WorkQueue
 from zkv.core.client.steps import result_of
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.atomic_batch import AppendUnique, AtomicGroup

@@ -9,7 +9,7 @@ from tests.core.node.quotas import Limited
 from tests.core.node.redis_writes import redis_on
 from tests.documents.store.shop import USERS, Shop
 from zkv import limits
-from zkv.core.client.queues.rows import QueueRows, Record
+from zkv.core.apps.queues.rows import QueueRows, Record
 from zkv.core.client.request import WRITE
 from zkv.core.formats.queues import LEASE
 from zkv.core.formats.tables import layout_of

@@ -9,8 +9,8 @@ from tests.core.node.quotas import Limited, puts
 from tests.core.node.redis_writes import redis_on
 from tests.core.node.requests import results
 from zkv import limits
-from zkv.core.client.queues.held_job import dead_letter
-from zkv.core.client.queues.rows import QueueRows, Record
+from zkv.core.apps.queues.held_job import dead_letter
+from zkv.core.apps.queues.rows import QueueRows, Record
 from zkv.core.formats.queues import LEASE
 from zkv.core.formats.tables import layout_of
 from zkv.core.protocol.quotas import WhenFull

@@ -6,8 +6,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from zkv.core.apps.tenants.use import Use, read_use
 from zkv.core.client.steps import Together
-from zkv.core.client.tenants.use import Use, read_use
 from zkv.core.formats import apps, tenants
 from zkv.core.node.stats import tenant_use
 from zkv.core.raft.replica import Role

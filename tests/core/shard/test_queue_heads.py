@@ -7,8 +7,8 @@ import pytest
 
 from tests.core.shard.shards import ALICE, DictRows, Shard
 from zkv import limits
-from zkv.core.client.queues.rows import QueueRows, Record
-from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.apps.queues.rows import QueueRows, Record
+from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.formats.queues import LEASE
 from zkv.core.node.read_service import read_page
 from zkv.core.raft.messages import Entry, EntryKind

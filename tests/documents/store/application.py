@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import zkv
-from tests.core.client.queue_site import Site
+from tests.core.apps.queue_site import Site
 from zkv.client.documents import blocking as documents
 from zkv.client.queues.blocking import Queue
 from zkv.client.transactions.blocking import transact

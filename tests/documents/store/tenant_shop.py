@@ -8,7 +8,7 @@ import bson
 
 from tests.documents.store.memory import MemoryStore
 from tests.documents.store.shop import Shop
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import tenants, upkeep
 from zkv.core.shard.commands import Put
 from zkv.documents.store.document_store import DocumentStore

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 import zkv
-from tests.core.client.queue_site import Site
+from tests.core.apps.queue_site import Site
 from tests.documents.store.application import ROWS, Application
 from zkv.client.documents import blocking as documents
 from zkv.core.client import admin

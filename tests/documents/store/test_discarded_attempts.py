@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 
 import zkv
-from tests.core.client.queue_site import Site
+from tests.core.apps.queue_site import Site
 from tests.documents.store.application import Application
 from tests.documents.store.two_moments import PAIRS, check_attempts
 from zkv.core.client.request import CommitRequest

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 import zkv
-from tests.core.client.queue_site import Site
+from tests.core.apps.queue_site import Site
 from tests.documents.store.application import Application
 from tests.documents.store.shop import Shop
 from zkv.core.client.transactions.reservation import Reservation, ReserveCall

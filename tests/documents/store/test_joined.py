@@ -11,7 +11,7 @@ import bson
 import pytest
 
 import zkv
-from tests.core.client.queue_site import Site
+from tests.core.apps.queue_site import Site
 from tests.documents.store.application import ROWS, Application
 from zkv.client.documents import blocking as documents
 from zkv.client.transactions import aio as async_transaction

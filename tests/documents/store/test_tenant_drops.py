@@ -10,7 +10,7 @@ import pytest
 from tests.documents.store.stepping import Running, at_each_step
 from tests.documents.store.tenant_shop import APP, INVOICES, TenantShop, invoices_of
 from zkv import limits
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import tenants, upkeep
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, Put

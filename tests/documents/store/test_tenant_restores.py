@@ -10,8 +10,8 @@ from tests.documents.store.stepping import restore as replace_rows
 from tests.documents.store.tenant_shop import APP, INVOICES, TenantShop, invoices_of
 from zkv.backup.format import Content, Rows
 from zkv.backup.tenant_saving import save_tenant
-from zkv.core.client.queues.settings import Surroundings
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.queues.settings import Surroundings
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.shard.commands import Put
 from zkv.documents.store.layout import keys as k

@@ -11,8 +11,8 @@ from tests.documents.store.cut_memory import CutMemory
 from tests.documents.store.stepping import Running, all_of, at_each_step
 from tests.documents.store.tenant_shop import APP, INVOICES, TenantShop, invoices_of
 from zkv import limits as zkv_limits
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.request import SCAN, KeyRequest
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.methods import CollectionMethods

@@ -8,7 +8,7 @@ import pytest
 
 from tests.documents.store.stepping import Running, at_each_step, expire_leases
 from tests.documents.store.tenant_shop import APP, INVOICES, TenantShop, invoices_of
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import tenants, upkeep
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace

@@ -8,13 +8,13 @@ from urllib.parse import urlencode
 import pytest
 from msgspec.structs import replace
 
-from tests.core.client.queue_site import Site
+from tests.core.apps.queue_site import Site
 from tests.gateway.access.policies import access_of, rules_of
 from tests.gateway.http import memory_gateway
 from tests.gateway.http.memory_gateway import MemoryGateway
 from zkv.core.access.rules import Right
+from zkv.core.apps.queues.rows import QueueRows, Record
 from zkv.core.client import admin
-from zkv.core.client.queues.rows import QueueRows, Record
 from zkv.core.client.steps import result_of
 from zkv.gateway.dashboard.queues import Queues
 from zkv.gateway.http import limits

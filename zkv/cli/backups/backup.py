@@ -30,7 +30,7 @@ from zkv.cli.file_progress import progress
 from zkv.cli.render import data_output, note, print_json
 from zkv.client.runners import run
 from zkv.client.transactions.snapshots import Snapshot, with_spares
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.protocol.backups import JOB_FAILED
 from zkv.errors import InvalidRequest
 

@@ -12,7 +12,7 @@ from zkv.cli import options as o
 from zkv.cli.cluster.status import load_whole_state
 from zkv.cli.render import note, print_json
 from zkv.cli.units import duration_option
-from zkv.core.client.app_start import require_app_name
+from zkv.core.apps.start import require_app_name
 from zkv.errors import Timeout, Unavailable
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.problems import all_missing, find_problems, problems, warnings

@@ -4,8 +4,8 @@ from contextlib import suppress
 
 import zkv
 from zkv.client.runners import run
-from zkv.core.client.tenants.directory import tenant_at
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.tenants.directory import tenant_at
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import apps
 from zkv.errors import ZkvError
 

@@ -13,7 +13,7 @@ from zkv.cli.render import human_bytes, print_json, show_rows, show_table
 from zkv.client.documents.absent_indexes import with_absent_indexes
 from zkv.client.documents.unserved_ttl import UnservedTtl
 from zkv.client.runners import run
-from zkv.core.client.tasks.inventory import stored_queues
+from zkv.core.apps.tasks.inventory import stored_queues
 from zkv.core.coordinator.nodes.reachability import describe_unreachable
 from zkv.core.formats import apps
 from zkv.core.shardmap.messages import TableInfo

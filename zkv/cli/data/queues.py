@@ -19,13 +19,13 @@ from zkv.cli.render import is_terminal, note, print_json_array, show_rows
 from zkv.client.queues.blocking import wall_ms
 from zkv.client.runners import run
 from zkv.client.tasks.selection import JobSelection
-from zkv.core.client.app_start import require_app_name
-from zkv.core.client.queues.rows import QueueRows, Record, Span, reference_of
-from zkv.core.client.queues.task_rows import TaskRows, rows_of
-from zkv.core.client.tasks.bulk import Action, change_all, change_letter
-from zkv.core.client.tasks.listing import STATES, JobFilter, ListedJob
-from zkv.core.client.tasks.of_tenants.whole_queue import choose, locate, part_of
-from zkv.core.client.tasks.stored_job import StoredJob
+from zkv.core.apps.queues.rows import QueueRows, Record, Span, reference_of
+from zkv.core.apps.queues.task_rows import TaskRows, rows_of
+from zkv.core.apps.start import require_app_name
+from zkv.core.apps.tasks.bulk import Action, change_all, change_letter
+from zkv.core.apps.tasks.listing import STATES, JobFilter, ListedJob
+from zkv.core.apps.tasks.of_tenants.whole_queue import choose, locate, part_of
+from zkv.core.apps.tasks.stored_job import StoredJob
 from zkv.core.formats import apps
 from zkv.core.formats.queues import DELIMITER
 from zkv.core.formats.tasks import QUEUE_PREFIX

@@ -14,8 +14,8 @@ from zkv.cli.data.tenant_adoption import adopt
 from zkv.cli.render import human_bytes, note, on_one_line, print_json, show_fields, show_rows
 from zkv.client.runners import run
 from zkv.client.tenants.context import name_text
-from zkv.core.client.app_start import require_app_name
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.start import require_app_name
+from zkv.core.apps.tenants.tenant import Tenant
 
 if TYPE_CHECKING:
     from zkv.documents.store.operations.tenant_overview import Summary

@@ -21,9 +21,9 @@ from zkv.client.shared_methods import defined_by
 from zkv.client.tenants.context import ENTRIES, tenants_in
 from zkv.client.tenants.joins import Joins
 from zkv.client.transactions.blocking import Transaction, require_no_generator, transact
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps, mark_awaited
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.client.transactions.hot_rows import of_kind
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.documents.callers import compare_by

@@ -15,8 +15,8 @@ from pathlib import PurePath, PureWindowsPath
 from typing import Any, Final
 from uuid import UUID
 
-from zkv.core.client.codec_hooks import is_object_id
-from zkv.core.client.object_state import BOOKKEEPING, attributes_of, fields_of, layout_of
+from zkv.core.client.codecs.hooks import is_object_id
+from zkv.core.client.codecs.object_state import BOOKKEEPING, attributes_of, fields_of, layout_of
 
 # `str` gives the whole value of these classes. A subclass can have more state, so it does not count.
 _WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, date, timedelta, UUID})

@@ -1,10 +1,10 @@
-"""The keys of the generations of a memoized function. See `zkv.core.client.memo_groups`."""
+"""The keys of the generations of a memoized function. See `zkv.core.apps.memoize.groups`."""
 
 from collections.abc import Mapping
 from functools import lru_cache
 
 from zkv.client.memoize.keys import CallKeys
-from zkv.core.client.memo_groups import Keys
+from zkv.core.apps.memoize.groups import Keys
 from zkv.errors import InvalidRequest
 
 

@@ -7,9 +7,9 @@ from hashlib import blake2b
 from types import SimpleNamespace
 from typing import Any, get_type_hints
 
-from zkv.core.client.codec_validation import declared_parts
-from zkv.core.client.memo_entry import UNLABELLED, Labels
-from zkv.core.client.object_state import layout_of
+from zkv.core.apps.memoize.entry import UNLABELLED, Labels
+from zkv.core.client.codecs.object_state import layout_of
+from zkv.core.client.codecs.validation import declared_parts
 
 
 def labels_of(types: str, form: str) -> Labels:

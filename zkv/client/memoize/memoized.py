@@ -1,4 +1,4 @@
-"""Memoized functions of both clients. The rules are in `zkv.core.client.memo_entry` and `memo_groups`."""
+"""Memoized functions of both clients. The rules are in `zkv.core.apps.memoize.entry` and `groups`."""
 
 import inspect
 import logging
@@ -16,14 +16,14 @@ from zkv.client.renewal import AsyncRenewed, Renewed
 from zkv.client.runners import run, run_async, run_to_end
 from zkv.client.shared_methods import twin_of
 from zkv.client.tenants.context import only
+from zkv.core.apps.memoize.deletion import drop_results
+from zkv.core.apps.memoize.entry import Hit, MemoEntry, MemoPolicy, hit_in, is_taken
+from zkv.core.apps.memoize.groups import GroupedEntry, Keys, current_hit, read_rows
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client import operations as ops
-from zkv.core.client.codecs import AnyCodec, codec_for
-from zkv.core.client.memo_deletion import drop_results
-from zkv.core.client.memo_entry import Hit, MemoEntry, MemoPolicy, hit_in, is_taken
-from zkv.core.client.memo_groups import GroupedEntry, Keys, current_hit, read_rows
+from zkv.core.client.codecs.value_codec import AnyCodec, codec_for
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.tables import TableCodec
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.core.formats import apps

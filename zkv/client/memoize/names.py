@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from zkv.client.memoize.arguments import class_text, found_by_name, full_name, module_name, text_of, written
 from zkv.client.memoize.signatures import without_caches
-from zkv.core.client.codec_validation import reachable
+from zkv.core.client.codecs.validation import reachable
 from zkv.errors import InvalidRequest
 
 _OWNERS: Final[dict[str, tuple[Any, object]]] = {}  # by name: the callable, and the `__spec__` that its module had

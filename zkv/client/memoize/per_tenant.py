@@ -1,4 +1,4 @@
-"""Memoized functions that are `per_tenant`. The rules are in `zkv.core.client.memo_tenants`.
+"""Memoized functions that are `per_tenant`. The rules are in `zkv.core.apps.memoize.tenants`.
 
 Each use takes the current tenant at once, also if it is awaited later.
 """
@@ -12,12 +12,12 @@ from zkv.client.memoize.memoized import AsyncMemoized, Memoized, MemoizedTransac
 from zkv.client.runners import run, run_async
 from zkv.client.tenants.context import current_tenant
 from zkv.client.unawaited_writes import mark_as_async
+from zkv.core.apps.memoize.entry import Hit, MemoEntry
+from zkv.core.apps.memoize.groups import Keys, StoredRows, read_rows
+from zkv.core.apps.memoize.tenants import TenantResults
+from zkv.core.apps.tenants.tenant import Found, Outdated
 from zkv.core.client import operations as ops
-from zkv.core.client.memo_entry import Hit, MemoEntry
-from zkv.core.client.memo_groups import Keys, StoredRows, read_rows
-from zkv.core.client.memo_tenants import TenantResults
 from zkv.core.client.steps import Steps
-from zkv.core.client.tenants.tenant import Found, Outdated
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.core.formats import apps, tenants
 from zkv.core.shard.key_layout import unpack_row_with_ttl

@@ -20,8 +20,8 @@ from zkv.client.client import Client
 from zkv.client.documents.blocking import run
 from zkv.client.migrations.report import Progress
 from zkv.client.tenants.context import name_text
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.steps import Steps
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.documents.collation.scopes import run_in
 from zkv.documents.errors import Code
 from zkv.documents.scalars.types import shown

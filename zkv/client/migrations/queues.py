@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, add_tenant, count_in
 from zkv.client.tasks.definitions import AppTasks
 from zkv.client.tasks.signature import WouldDrop
-from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks.inventory import drop_schedule, stored_queues, stored_schedules, task_names, visit_jobs
+from zkv.core.apps.tasks.of_tenants.whole_queue import parts_of
 from zkv.core.client.steps import Steps
-from zkv.core.client.tasks.inventory import drop_schedule, stored_queues, stored_schedules, task_names, visit_jobs
-from zkv.core.client.tasks.of_tenants.whole_queue import parts_of
 from zkv.core.formats.tasks import TAG_DIGITS, tenant_in, without_tenant
 from zkv.errors import InvalidRequest
 

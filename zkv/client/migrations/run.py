@@ -10,7 +10,7 @@ from zkv.client.migrations.report import MigrationReport, Progress
 from zkv.client.migrations.tenants import TenantsRun, inside
 from zkv.client.tasks.definitions import AppTasks
 from zkv.client.tenants.context import TenantName, name_text
-from zkv.core.client.memo_deletion import drop_results_of_app
+from zkv.core.apps.memoize.deletion import drop_results_of_app
 from zkv.core.client.steps import Steps
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.collection import Namespace

@@ -12,14 +12,14 @@ from zkv.client.migrations.collections import CollectionRun
 from zkv.client.migrations.declarations import DeclaredCollection
 from zkv.client.migrations.report import TENANTS, MigrationFinding, MigrationReport, Progress, add_all, add_tenant
 from zkv.client.tenants.context import Using
+from zkv.core.apps.memoize.deletion import drop_results_of_tenant
+from zkv.core.apps.tenants import directory
+from zkv.core.apps.tenants.tenant import KnownTenants, Tenant
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
-from zkv.core.client.memo_deletion import drop_results_of_tenant
 from zkv.core.client.request import SCAN, KeyRequest, Request
 from zkv.core.client.scan import Scan, ScanWindow
 from zkv.core.client.steps import Pause, Steps, result_of
-from zkv.core.client.tenants import directory
-from zkv.core.client.tenants.tenant import KnownTenants, Tenant
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.documents.collation.scopes import steps_through
 from zkv.documents.errors import Code, DocumentError

@@ -11,7 +11,7 @@ from typing import Any, Final, get_origin
 import msgspec
 
 from zkv.client.models.shapes import is_pydantic
-from zkv.core.client.codec_validation import Check, validation_error, validator_of
+from zkv.core.client.codecs.validation import Check, validation_error, validator_of
 
 STORED_AS_TEXT: Final = (PurePath, IPv4Address, IPv6Address, IPv4Network, IPv6Network)
 

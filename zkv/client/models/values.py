@@ -32,7 +32,7 @@ from zkv.client.models.shapes import (
     is_url,
 )
 from zkv.client.models.text_forms import is_stored_as_text
-from zkv.core.client.codec_diagnosis import changed_part
+from zkv.core.client.codecs.diagnosis import changed_part
 from zkv.documents.scalars.numbers import LONG_MAX, LONG_MIN, decimal_context, text_of
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.values.decimals import as_decimal128

@@ -1,4 +1,4 @@
-"""Work queues of the asyncio client. The rules are in `zkv.core.client.queues`."""
+"""Work queues of the asyncio client. The rules are in `zkv.core.apps.queues`."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -12,9 +12,9 @@ from zkv.client.shared_methods import twin_of
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.transactions.open_blocks import require_no_transaction
 from zkv.client.unawaited_writes import awaited_before_commit
+from zkv.core.apps.queues.held_job import HeldJob
+from zkv.core.apps.queues.queue import DeadLetter, QueueCounts, WorkQueue
 from zkv.core.client.durations import Duration
-from zkv.core.client.queues.held_job import HeldJob
-from zkv.core.client.queues.queue import DeadLetter, QueueCounts, WorkQueue
 from zkv.core.client.transactions.writes import TransactionWrites
 
 T = TypeVar("T")

@@ -1,4 +1,4 @@
-"""Work queues of the synchronous client. The rules are in `zkv.core.client.queues`."""
+"""Work queues of the synchronous client. The rules are in `zkv.core.apps.queues`."""
 
 from collections.abc import Callable, Iterator
 from functools import cached_property
@@ -12,12 +12,12 @@ from zkv.client.runners import Ask, run
 from zkv.client.transactions.blocking import Transaction
 from zkv.client.transactions.open_blocks import require_no_transaction
 from zkv.client.transactions.same_cluster import AnyAsk
-from zkv.core.client.codecs import AnyCodec
+from zkv.core.apps.queues.endings import Postpone
+from zkv.core.apps.queues.held_job import HeldJob
+from zkv.core.apps.queues.queue import DeadLetter, QueueCounts, WorkQueue
+from zkv.core.apps.queues.settings import Policy, Surroundings
+from zkv.core.client.codecs.value_codec import AnyCodec
 from zkv.core.client.durations import Duration
-from zkv.core.client.queues.endings import Postpone
-from zkv.core.client.queues.held_job import HeldJob
-from zkv.core.client.queues.queue import DeadLetter, QueueCounts, WorkQueue
-from zkv.core.client.queues.settings import Policy, Surroundings
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest, ZkvError

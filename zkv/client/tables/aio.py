@@ -10,10 +10,10 @@ from zkv.client.scan_iterators import AsyncScanIterator
 from zkv.client.shared_methods import twin_of
 from zkv.client.tables.blocking import Bound, Table, TableScan, TableTransaction, TableWatch, TableWrites
 from zkv.client.transactions.aio import AsyncTransaction
+from zkv.core.apps.memoize.entry import MemoPolicy
 from zkv.core.client.changefeeds.changefeed import KEEP_S
-from zkv.core.client.codecs import AnyCodec
+from zkv.core.client.codecs.value_codec import AnyCodec
 from zkv.core.client.durations import Duration
-from zkv.core.client.memo_entry import MemoPolicy
 from zkv.core.client.operations import Bytes, Level, all_of
 from zkv.core.client.tables import RowCodec, TableChange, TableCodec, TableEntry, as_given
 from zkv.errors import InvalidRequest

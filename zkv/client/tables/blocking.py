@@ -7,10 +7,10 @@ from zkv.client.iterators import ChangeIterator
 from zkv.client.memoize.memoized import Memoized, needs_options
 from zkv.client.scan_iterators import ScanIterator
 from zkv.client.transactions.blocking import Transaction
+from zkv.core.apps.memoize.entry import MemoPolicy
 from zkv.core.client.changefeeds.changefeed import KEEP_S
-from zkv.core.client.codecs import AnyCodec
+from zkv.core.client.codecs.value_codec import AnyCodec
 from zkv.core.client.durations import Duration
-from zkv.core.client.memo_entry import MemoPolicy
 from zkv.core.client.operations import Bytes, Level, all_of
 from zkv.core.client.tables import RowCodec, TableChange, TableCodec, TableEntry, as_given
 from zkv.core.client.transactions.transaction import Appended

@@ -8,8 +8,8 @@ from typing import Annotated, Any, Final, TypeAlias, get_args, get_origin
 
 import msgspec
 
-from zkv.core.client.codec_validation import ALIAS_TARGETS, field_types
-from zkv.core.client.object_state import is_record, layout_of
+from zkv.core.client.codecs.object_state import is_record, layout_of
+from zkv.core.client.codecs.validation import ALIAS_TARGETS, field_types
 
 _Place: TypeAlias = list[int]  # the indexes of the nodes that a value can have: none for a scalar, several for a union
 _CONTAINER_MODULES: Final = ("builtins", "collections", "collections.abc")

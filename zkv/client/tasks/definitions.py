@@ -19,10 +19,10 @@ from zkv.client.tasks.signature import Call, TaskSignature
 from zkv.client.tenants.context import current_tenant
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.transactions.blocking import Transaction
+from zkv.core.apps.tasks.jobs import TaskJobs
+from zkv.core.apps.tasks.options import TaskOptions, task_options
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.durations import Duration, optional_seconds
-from zkv.core.client.tasks.jobs import TaskJobs
-from zkv.core.client.tasks.options import TaskOptions, task_options
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.errors import InvalidRequest
 
 Hook: TypeAlias = Callable[[RunningJob], Iterator[None] | AbstractContextManager[Any]]

@@ -17,11 +17,11 @@ import msgspec
 
 from zkv.client.tasks.declared_fields import DeclaredFields, declared_fields, foreign_names
 from zkv.client.tasks.unset_fields import as_json, parts_of
-from zkv.core.client.codec_diagnosis import changed_part
-from zkv.core.client.codec_hooks import ID_MARK
-from zkv.core.client.codec_types import json_functions, needs_pydantic
-from zkv.core.client.codec_validation import open_adapter
-from zkv.core.client.codecs import ValueCodec
+from zkv.core.client.codecs.diagnosis import changed_part
+from zkv.core.client.codecs.hooks import ID_MARK
+from zkv.core.client.codecs.types import json_functions, needs_pydantic
+from zkv.core.client.codecs.validation import open_adapter
+from zkv.core.client.codecs.value_codec import ValueCodec
 from zkv.core.formats import apps
 from zkv.errors import CodecError
 

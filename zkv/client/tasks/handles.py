@@ -10,12 +10,12 @@ from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.definitions import TaskDefinition
 from zkv.client.unawaited_writes import awaited_before_commit
+from zkv.core.apps.tasks.jobs import TaskJobs
+from zkv.core.apps.tasks.of_tenants.producers import TenantJobs
+from zkv.core.apps.tasks.stored_job import JobStatus, StoredJob
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
-from zkv.core.client.tasks.jobs import TaskJobs
-from zkv.core.client.tasks.of_tenants.producers import TenantJobs
-from zkv.core.client.tasks.stored_job import JobStatus, StoredJob
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import Conflict, InvalidRequest, JobFailed, ResultGone, Timeout
 

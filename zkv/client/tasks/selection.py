@@ -8,15 +8,15 @@ from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.definitions import AppTasks
 from zkv.client.tenants.context import tenant_or_all
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks import pauses
+from zkv.core.apps.tasks.bulk import Action, change_all, states_for
+from zkv.core.apps.tasks.inventory import stored_queues
+from zkv.core.apps.tasks.listing import JobFilter, ListedJob, list_jobs
+from zkv.core.apps.tasks.of_tenants.whole_queue import parts_of
+from zkv.core.apps.tenants.tenant import KnownTenants
 from zkv.core.client.concurrent_steps import concurrently
-from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.steps import Steps
-from zkv.core.client.tasks import pauses
-from zkv.core.client.tasks.bulk import Action, change_all, states_for
-from zkv.core.client.tasks.inventory import stored_queues
-from zkv.core.client.tasks.listing import JobFilter, ListedJob, list_jobs
-from zkv.core.client.tasks.of_tenants.whole_queue import parts_of
-from zkv.core.client.tenants.tenant import KnownTenants
 from zkv.errors import InvalidRequest
 
 JobProgress: TypeAlias = Callable[[int], object]

@@ -18,8 +18,8 @@ from zkv.client.tasks.dropped_fields import DroppedFields
 from zkv.client.tasks.unset_fields import Unset, mark_unset, unset_fields
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.transactions.blocking import Transaction
-from zkv.core.client.codec_types import needs_pydantic
-from zkv.core.client.codecs import ValueCodec
+from zkv.core.client.codecs.types import needs_pydantic
+from zkv.core.client.codecs.value_codec import ValueCodec
 from zkv.core.formats import apps
 from zkv.errors import CodecError, InvalidRequest
 

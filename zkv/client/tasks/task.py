@@ -16,11 +16,11 @@ from zkv.client.tenants.context import in_tenants_of_call
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.transactions.blocking import Transaction
 from zkv.client.unawaited_writes import awaited_before_commit
+from zkv.core.apps.tasks.jobs import Enqueued
+from zkv.core.apps.tasks.of_tenants.producers import TenantJobs
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.steps import Steps
-from zkv.core.client.tasks.jobs import Enqueued
-from zkv.core.client.tasks.of_tenants.producers import TenantJobs
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import InvalidRequest
 

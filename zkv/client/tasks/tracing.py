@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from importlib import import_module
 
 from zkv.client.tasks.running_job import RunningJob
-from zkv.core.client.queues.endings import Postpone, error_text
+from zkv.core.apps.queues.endings import Postpone, error_text
 
 
 def is_in_use() -> bool:

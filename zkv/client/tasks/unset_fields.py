@@ -10,9 +10,9 @@ from importlib import import_module
 from itertools import filterfalse
 from typing import Any, TypeAlias
 
-from zkv.core.client.codec_shortcuts import SCALARS
-from zkv.core.client.codec_types import needs_pydantic
-from zkv.core.client.object_state import fields_of
+from zkv.core.client.codecs.object_state import fields_of
+from zkv.core.client.codecs.shortcuts import SCALARS
+from zkv.core.client.codecs.types import needs_pydantic
 
 Unset: TypeAlias = dict[str, list[str]]  # by the path of a model, such as "/'lines'/0"
 

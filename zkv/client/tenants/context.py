@@ -21,7 +21,7 @@ from zkv import limits
 from zkv.client import guards
 from zkv.client.tenants.frames import frames_of_task, is_for_thread_pool, owning_generator
 from zkv.client.unawaited_writes import mark_as_async
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import tenants
 from zkv.errors import InvalidRequest
 

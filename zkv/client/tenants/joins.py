@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from zkv.client.tenants.context import no_tenant, tenant_if_set
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import tenants
 
 

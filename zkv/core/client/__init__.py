@@ -5,6 +5,6 @@ each shard and queues the parts. `sending` packs them into request groups and fr
 retry each attempt by the rules of `retry_policy`, and `results` collects the outcome. `write_sessions` numbers the
 writes, so that a retry is applied once. A single call can bypass the queues (`shortcut`).
 
-Operations of several requests, such as locks, work queues and transactions, are generators (`steps`), which the
-synchronous and the asyncio client both run.
+Operations of several requests, such as locks and transactions, are generators (`steps`), which the synchronous
+and the asyncio client both run. `zkv.core.apps` builds on them.
 """

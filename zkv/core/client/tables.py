@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from typing import Generic, NamedTuple, TypeVar, cast
 
 from zkv.core.client.changefeeds.changefeed import Change
-from zkv.core.client.codecs import AnyCodec, ValueCodec
+from zkv.core.client.codecs.value_codec import AnyCodec, ValueCodec
 from zkv.core.client.operations import Bytes, VersionedValue, key_bytes
 from zkv.errors import CodecError, InvalidRequest
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from zkv.core.access.rules import Right
-from zkv.core.client.queues.settings import Surroundings
+from zkv.core.apps.queues.settings import Surroundings
 from zkv.documents.store.catalogue.access_rights import ALL
 from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.rotation import Rotation

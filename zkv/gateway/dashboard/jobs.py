@@ -7,14 +7,14 @@ import msgspec
 
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
-from zkv.core.client.queues.rows import reference_of
-from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.apps.queues.rows import reference_of
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks import pauses
+from zkv.core.apps.tasks.bulk import STATES_OF, Action, change_jobs
+from zkv.core.apps.tasks.listing import JobFilter, ListedJob, list_jobs
+from zkv.core.apps.tasks.of_tenants.whole_queue import across, choose, locate
+from zkv.core.apps.tasks.stored_job import StoredJob
 from zkv.core.client.steps import Steps
-from zkv.core.client.tasks import pauses
-from zkv.core.client.tasks.bulk import STATES_OF, Action, change_jobs
-from zkv.core.client.tasks.listing import JobFilter, ListedJob, list_jobs
-from zkv.core.client.tasks.of_tenants.whole_queue import across, choose, locate
-from zkv.core.client.tasks.stored_job import StoredJob
 from zkv.errors import ConditionFailed
 from zkv.gateway.dashboard.sources import Shown
 from zkv.gateway.dashboard.texts import bytes_of, line_of, preview_of, text_of

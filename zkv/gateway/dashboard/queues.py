@@ -8,15 +8,15 @@ import msgspec
 from zkv.client.aio import AsyncClient
 from zkv.client.queues.blocking import wall_ms
 from zkv.client.runners import run_async
+from zkv.core.apps.queues.rows import QueueRows, name_of
+from zkv.core.apps.queues.task_rows import TaskRows, rows_of
+from zkv.core.apps.tasks.bulk import Action, change_letter
+from zkv.core.apps.tasks.listing import find_records
+from zkv.core.apps.tasks.of_tenants.whole_queue import across, first_cursor, is_in_partitions, locate
+from zkv.core.apps.tasks.pauses import is_paused
 from zkv.core.client.large_values.reads import get_header
-from zkv.core.client.queues.rows import QueueRows, name_of
-from zkv.core.client.queues.task_rows import TaskRows, rows_of
 from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Steps
-from zkv.core.client.tasks.bulk import Action, change_letter
-from zkv.core.client.tasks.listing import find_records
-from zkv.core.client.tasks.of_tenants.whole_queue import across, first_cursor, is_in_partitions, locate
-from zkv.core.client.tasks.pauses import is_paused
 from zkv.core.formats import apps
 from zkv.core.shard.large_values.messages import StoredValue
 from zkv.errors import CodecError, InvalidRequest

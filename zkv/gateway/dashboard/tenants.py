@@ -6,7 +6,7 @@ from typing import Final
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
 from zkv.client.tenants.context import name_text
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.operations import tenant_overview
 from zkv.documents.store.operations.tenant_overview import ORDERS, Overview, Summary

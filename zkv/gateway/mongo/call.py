@@ -14,8 +14,8 @@ from zkv.client.documents.blocking import new_store
 from zkv.client.runners import start
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import ServerLogin
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.seen_time import SeenTime
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.formats import tenants
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import tick

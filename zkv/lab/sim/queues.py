@@ -10,10 +10,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from zkv.core.apps.queues.held_job import HeldJob
+from zkv.core.apps.queues.queue import WorkQueue
+from zkv.core.apps.queues.settings import Policy, Surroundings
 from zkv.core.client import admin
-from zkv.core.client.queues.held_job import HeldJob
-from zkv.core.client.queues.queue import WorkQueue
-from zkv.core.client.queues.settings import Policy, Surroundings
 from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.transactions.transaction import TransactionBuffer

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from typing import Any
 
-from zkv.core.client.queues.dispatcher import Dispatcher
-from zkv.core.client.queues.endings import Ending
+from zkv.core.apps.queues.dispatcher import Dispatcher
+from zkv.core.apps.queues.endings import Ending
 from zkv.core.client.steps import Pause, Steps
 from zkv.errors import ZkvError
 from zkv.lab.sim.processes.operation import SimOperation

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 from weakref import ref
 
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.transactions.reads import ReadValue
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import collection_ids, tenants

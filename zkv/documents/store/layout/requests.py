@@ -8,7 +8,7 @@ from operator import itemgetter
 from typing import Any, Final, NamedTuple, TypeVar
 
 from zkv import limits
-from zkv.core.client.app_start import create_documents_table
+from zkv.core.apps.start import create_documents_table
 from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.request import (
     LINEARIZABLE,

@@ -8,8 +8,8 @@ overwritten. Likewise, one commit gives a tenant its row and the names of its co
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
-from zkv.core.client.tasks.tenant_jobs import wake_workers
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.tasks.tenant_jobs import wake_workers
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import apps, tenants
 from zkv.core.formats.documents import RESTORE_MARK
 from zkv.core.shard.atomic_batch import PutWithTtl

@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+from zkv.core.apps.tasks.tenant_jobs import delete_jobs
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.range_delete import RangeDelete, delete_versions
 from zkv.core.client.request import SCAN, KeyRequest
 from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Pause
-from zkv.core.client.tasks.tenant_jobs import delete_jobs
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange
 from zkv.core.shard.commands import Delete, Put, PutIf

@@ -8,14 +8,14 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from zkv import limits
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks.inventory import stored_queues
+from zkv.core.apps.tasks.listing import STATES, find_records
+from zkv.core.apps.tasks.tenant_jobs import waiting_jobs
+from zkv.core.apps.tenants import directory
+from zkv.core.apps.tenants.tenant import KnownTenants, Tenant
+from zkv.core.apps.tenants.use import Use, read_use
 from zkv.core.client.concurrent_steps import concurrently
-from zkv.core.client.queues.task_rows import TaskRows
-from zkv.core.client.tasks.inventory import stored_queues
-from zkv.core.client.tasks.listing import STATES, find_records
-from zkv.core.client.tasks.tenant_jobs import waiting_jobs
-from zkv.core.client.tenants import directory
-from zkv.core.client.tenants.tenant import KnownTenants, Tenant
-from zkv.core.client.tenants.use import Use, read_use
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.catalogue.reads import listed_names, read_row

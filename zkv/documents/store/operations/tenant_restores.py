@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, cast
 
-from zkv.core.client.queues.settings import Surroundings
+from zkv.core.apps.queues.settings import Surroundings
+from zkv.core.apps.tasks import tenant_jobs
+from zkv.core.apps.tenants import directory
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.steps import Pause
-from zkv.core.client.tasks import tenant_jobs
-from zkv.core.client.tenants import directory
-from zkv.core.client.tenants.tenant import Tenant
 from zkv.core.formats import apps, collection_ids, tenants, upkeep
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import Delete, Put, PutIf

@@ -11,8 +11,8 @@ from zkv.client.aio import AsyncClient
 from zkv.client.documents.aio import run
 from zkv.client.documents.blocking import new_store
 from zkv.client.queues.blocking import surroundings
-from zkv.core.client.tasks.tenant_jobs import owner_of
-from zkv.core.client.tenants.tenant import Tenant
+from zkv.core.apps.tasks.tenant_jobs import owner_of
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.collection_restores import SavedCatalogue

@@ -8,11 +8,11 @@ from typing import Any, Final
 
 from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import run_async
-from zkv.core.client.queues.dispatcher import Dispatcher
+from zkv.core.apps.queues.dispatcher import Dispatcher
+from zkv.core.apps.tasks.held import TaskJob
+from zkv.core.apps.tasks.source import task_sources
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.steps import Steps
-from zkv.core.client.tasks.held import TaskJob
-from zkv.core.client.tasks.source import task_sources
 from zkv.errors import Conflict, LeaseLost, NoSuchTenant, OutOfDiskSpace, QuotaExceeded, ZkvError
 from zkv.lab.loads.tenants.billing import JOB_CALL, Billing, Records
 from zkv.worker.app_program import AppProgram

@@ -11,22 +11,22 @@ from random import Random
 from typing import Final
 
 from zkv import limits
+from zkv.core.apps.queues.dispatcher import Dispatcher
+from zkv.core.apps.queues.endings import Ending, Way
+from zkv.core.apps.queues.rows import is_clock, shifted_row
+from zkv.core.apps.queues.settings import Surroundings
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks import pauses
+from zkv.core.apps.tasks.held import TaskJob
+from zkv.core.apps.tasks.jobs import TaskJobs
+from zkv.core.apps.tasks.options import task_options
+from zkv.core.apps.tasks.source import task_sources
+from zkv.core.apps.tasks.stored_job import StoredJob
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
-from zkv.core.client.queues.dispatcher import Dispatcher
-from zkv.core.client.queues.endings import Ending, Way
-from zkv.core.client.queues.rows import is_clock, shifted_row
-from zkv.core.client.queues.settings import Surroundings
-from zkv.core.client.queues.task_rows import TaskRows
 from zkv.core.client.read_views.ranges import take_snapshot
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Pause, Steps, result_of
-from zkv.core.client.tasks import pauses
-from zkv.core.client.tasks.held import TaskJob
-from zkv.core.client.tasks.jobs import TaskJobs
-from zkv.core.client.tasks.options import task_options
-from zkv.core.client.tasks.source import task_sources
-from zkv.core.client.tasks.stored_job import StoredJob
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import apps
 from zkv.core.shard.atomic_batch import CheckVersion, PutWithTtl, RaiseVersion

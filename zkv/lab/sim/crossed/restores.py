@@ -10,9 +10,9 @@ from random import Random
 from typing import Final
 
 from zkv import limits
+from zkv.core.apps.queues.rows import QueueRows
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
-from zkv.core.client.queues.rows import QueueRows
 from zkv.core.client.steps import Pause, Steps
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shardmap.messages import TableInfo

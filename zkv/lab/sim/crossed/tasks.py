@@ -8,17 +8,17 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final, TypeVar
 
-from zkv.core.client.queues.dispatcher import Dispatcher
-from zkv.core.client.queues.endings import Ending, Way
-from zkv.core.client.queues.settings import Surroundings
-from zkv.core.client.queues.task_rows import TaskRows
+from zkv.core.apps.queues.dispatcher import Dispatcher
+from zkv.core.apps.queues.endings import Ending, Way
+from zkv.core.apps.queues.settings import Surroundings
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks.held import TaskJob
+from zkv.core.apps.tasks.jobs import TaskJobs
+from zkv.core.apps.tasks.options import task_options
+from zkv.core.apps.tasks.source import task_sources
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Pause, Steps
-from zkv.core.client.tasks.held import TaskJob
-from zkv.core.client.tasks.jobs import TaskJobs
-from zkv.core.client.tasks.options import task_options
-from zkv.core.client.tasks.source import task_sources
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import apps
 from zkv.core.shard.commands import Increment

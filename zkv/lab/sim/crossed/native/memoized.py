@@ -11,10 +11,10 @@ In half of the runs, callers have two labels, so that one of them finds the call
 from itertools import count
 from typing import Final, NamedTuple
 
+from zkv.core.apps.memoize.deletion import drop_results
+from zkv.core.apps.memoize.entry import UNLABELLED, Labels, MemoEntry, MemoPolicy, hit_in
+from zkv.core.apps.memoize.groups import GroupedEntry, Keys, current_hit, read_rows
 from zkv.core.client import operations as op
-from zkv.core.client.memo_deletion import drop_results
-from zkv.core.client.memo_entry import UNLABELLED, Labels, MemoEntry, MemoPolicy, hit_in
-from zkv.core.client.memo_groups import GroupedEntry, Keys, current_hit, read_rows
 from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.tables import TableCodec
 from zkv.core.client.transactions.transaction import commit_request

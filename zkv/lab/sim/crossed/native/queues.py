@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from zkv.core.client.queues.held_job import HeldJob
-from zkv.core.client.queues.queue import WorkQueue
-from zkv.core.client.queues.settings import Policy, Surroundings
+from zkv.core.apps.queues.held_job import HeldJob
+from zkv.core.apps.queues.queue import WorkQueue
+from zkv.core.apps.queues.settings import Policy, Surroundings
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.steps import Pause, Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer

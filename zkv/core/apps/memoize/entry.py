@@ -1,0 +1,183 @@
+"""The rules of `memoize`: which caller computes a missing result, and when it may store it.
+
+A call has one row, which holds either a result or a claim. A claim is a lock. A caller writes it before it computes,
+and replaces it with the result only if the row still has the claim's version. An invalidation deletes the row, and
+no key gets a version twice. So a computation that began before an invalidation stores nothing after it. A row that
+is missing, expired or evicted needs no record of the invalidation. `groups` adds groups of results.
+
+A result has a label, which says what a caller must agree with beyond the key. A row with another label is *taken*.
+The caller leaves it, and uses a second row with the taken one as a generation. So the two labels do not evict each
+other, and the deletion of the first row invalidates both.
+"""
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
+
+from zkv.core.client import operations as ops
+from zkv.core.client.durations import Duration, seconds
+from zkv.core.client.lock_rules import Acquisition, LockState
+from zkv.core.client.request import KeyRequest
+from zkv.core.client.steps import Steps, TimeLimited, result_of
+from zkv.core.client.tables import TableCodec
+from zkv.core.client.transactions.change_waits import wait_for_row
+from zkv.core.shard.key_layout import Row
+from zkv.errors import (
+    CodecError,
+    ConditionFailed,
+    InvalidRequest,
+    NoSuchTenant,
+    OutOfDiskSpace,
+    QuotaExceeded,
+    Timeout,
+    Unavailable,
+    ZkvError,
+)
+
+T = TypeVar("T")
+Labels: TypeAlias = tuple[bytes, ...]  # those that a call accepts; it writes the first
+UNLABELLED: Final = (b"",)
+CLAIM: Final = b"?"  # the first byte of a row; the stamp and the owner follow
+_RESULT: Final = b"="  # it lies between the stamp and label, and the encoded result
+_HEAD: Final = re.compile(rb"(?:#[0-9a-f]{24})*(~[0-9a-f]{24}|)=")  # of a result: its stamp and its label
+_TOKEN: Final = re.compile(rb"#[0-9a-f]{24}")
+_TRIES_MAX: Final = 10  # a caller that has failed so often to get the claim computes without it
+_CLAIMS_MAX: Final = 3  # after so many without a result, a caller stops waiting, or all callers would run one by one
+_LEASE_S_MIN: Final = 0.1
+_LEASE_S_MAX: Final = 86_400
+_WAIT_S_MAX: Final = 10.0  # of one request; the read that follows shows whether the shard answers
+
+
+class Hit(NamedTuple, Generic[T]):
+    """A stored result, which can be None."""
+
+    value: T
+
+
+class MemoPolicy:
+    """The times of `memoize`. Raises InvalidRequest for an invalid one."""
+
+    def __init__(self, ttl_s: Duration, lease_s: Duration, wait_s: Duration | None) -> None:
+        self.ttl_s = ops.ttl_ms(ttl_s) / 1_000
+        self.lease_s = seconds(lease_s, "lease_s")
+        if not _LEASE_S_MIN <= self.lease_s <= _LEASE_S_MAX:
+            raise InvalidRequest(f"lease_s must be {_LEASE_S_MIN} to {_LEASE_S_MAX} seconds, not {lease_s!r}")
+        self.wait_s = inf if wait_s is None else seconds(wait_s, "wait_s")
+
+
+def hit_in(
+    codec: TableCodec[T], key: bytes, row: bytes | None, stamp: bytes = b"", labels: Labels = UNLABELLED
+) -> Hit[T] | None:
+    """Return the result in a row, or None. One that the codec cannot decode, as after a change of its type, is none."""
+    for label in labels:
+        if row is not None and row.startswith(head := stamp + label + _RESULT):
+            with suppress(CodecError):
+                return Hit(codec.decode(key, row[len(head) :]))
+    return None
+
+
+def label_in(row: bytes) -> bytes | None:
+    """Return the label of the result in a row, or None if the row has no result."""
+    head = _HEAD.match(row)
+    return None if head is None else head[1]
+
+
+def is_token(row: bytes) -> bool:
+    """Whether this is the row of a generation."""
+    return _TOKEN.fullmatch(row) is not None
+
+
+def is_taken(row: bytes, labels: Labels) -> bool:
+    """Whether a call's row has what other callers need: a result with another label, or a generation."""
+    return label_in(row) not in (None, *labels) or is_token(row)
+
+
+class MemoEntry(LockState, Generic[T]):
+    """One call that has found no result. It runs `find`. Without a hit, it computes, runs `store`, and then `leave`.
+
+    If `find` sets `is_taken`, the call begins again with its second row.
+    """
+
+    def __init__(self, codec: TableCodec[T], key: bytes, policy: MemoPolicy, clock: Callable[[], int]) -> None:
+        super().__init__(key, codec.name, policy.lease_s, clock)
+        self.call = Acquisition()
+        self.refusal: ZkvError | None = None  # why the claim or the result was not stored
+        self.labels: Labels = UNLABELLED
+        self.is_taken = False
+        self.send_result: Callable[[KeyRequest[int]], Steps[object]] = result_of
+        self._codec = codec
+        self._policy = policy
+        self._stamp = b""  # a function without groups has none
+
+    def find(self, owner: bytes, *, was_absent: bool = False) -> Steps[Hit[T] | None]:
+        """Wait for another caller's result. None: this caller computes it, with the claim if `is_held`.
+
+        No other call may use `owner`. Raises Timeout after the policy's `wait_s`.
+        """
+        end_ms = self._clock() + self._policy.wait_s * 1_000
+        seen: set[int] = set()
+        tries = 0
+        while not (self.call.is_abandoned or self.is_held) and tries < _TRIES_MAX:
+            row = None if was_absent else (yield from self._read(owner))
+            was_absent = False  # the claim itself requires that there is no row
+            if row is not None and (hit := hit_in(self._codec, self.name, row.value, self._stamp, self.labels)):
+                return hit
+            if row is not None and is_taken(row.value, self.labels):
+                self.is_taken = True
+                break
+            if row is not None and row.value.startswith(CLAIM + self._stamp):
+                seen.add(row.version)
+                if len(seen) > _CLAIMS_MAX:
+                    break
+                yield from self._wait_for_change(row.version, end_ms)
+                continue
+            tries += 1
+            try:
+                yield from self._claim(owner, row)
+            except (QuotaExceeded, OutOfDiskSpace) as error:
+                self.refusal = error
+                break
+        return None
+
+    def store(self, result: T) -> Steps[T]:
+        """Replace the claim, if it still stands, with the result. Return the result as a hit would return it."""
+        data = self._codec.encode(self.name, result)
+        decoded = self._codec.decode(self.name, data)
+        if self.is_held:
+            value, ttl_s = self._stamp + self.labels[0] + _RESULT + data, self._policy.ttl_s
+            try:
+                put = ops.put(self.name, value, table=self._table, if_version=self._held(), ttl_s=ttl_s)
+                with suppress(ConditionFailed):
+                    yield from self.send_result(put)
+                self.token = None
+            except NoSuchTenant:
+                raise
+            except ZkvError as error:
+                self.refusal = error
+        return decoded
+
+    def release(self) -> Steps[None]:
+        """Delete the claim, so that a waiter takes over at once. If that fails, the claim expires."""
+        with suppress(ZkvError):
+            yield from super().release()
+
+    def _read(self, owner: bytes) -> Steps[Row | None]:
+        entry = yield from result_of(ops.get_entry(self.name, table=self._table))
+        return None if entry is None else Row(entry.version, entry.value)
+
+    def _claim(self, owner: bytes, row: Row | None) -> Steps[None]:
+        """Try once to write the claim in place of this row, which is of no use. `is_held` shows the outcome."""
+        self._replaced_version = 0 if row is None else row.version
+        yield from self.acquire(CLAIM + self._stamp + owner, 0)
+
+    def _wait_for_change(self, version: int, end_ms: float) -> Steps[None]:
+        left_s = (end_ms - self._clock()) / 1_000
+        if left_s <= 0 or self.call.is_abandoned:
+            what = f"another caller has not computed {self.name.decode()} within {self._policy.wait_s:g} s"
+            raise Timeout(what, advice="try again, or give memoize a longer wait_s")
+        self.call.is_waiting = True
+        with suppress(Timeout, Unavailable):
+            yield TimeLimited(wait_for_row(self._table, self.name, version), min(left_s, _WAIT_S_MAX))
+        self.call.is_waiting = False

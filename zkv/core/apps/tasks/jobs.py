@@ -1,0 +1,281 @@
+"""What any process can do with the jobs of a task: enqueue, inspect, await and cancel them (rule 83)."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from copy import copy
+from math import inf
+from typing import Final, NamedTuple
+
+from zkv.core.apps.queues.rows import Record
+from zkv.core.apps.queues.settings import Surroundings, delay_ms
+from zkv.core.apps.queues.source import OUTAGE_PAUSE_S
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks import pauses
+from zkv.core.apps.tasks.dates import NewDates
+from zkv.core.apps.tasks.held import TaskJob, completion, end_of_hold
+from zkv.core.apps.tasks.inventory import stored_queues
+from zkv.core.apps.tasks.options import TaskOptions
+from zkv.core.apps.tasks.rates import count_late_start
+from zkv.core.apps.tasks.stored_job import JobStatus, StoredJob
+from zkv.core.client import operations as ops
+from zkv.core.client.durations import Duration, optional_seconds, seconds
+from zkv.core.client.retry_policy import is_temporary
+from zkv.core.client.steps import Pause, Steps, TimeLimited
+from zkv.core.client.transactions.change_waits import wait_for_any
+from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.core.formats import tasks, tenants
+from zkv.core.shard.atomic_batch import CheckVersion
+from zkv.core.shard.commands import Delete, Put
+from zkv.errors import InvalidRequest, Timeout, Unavailable, ZkvError
+
+_COPIED_BYTES_MAX: Final = 256  # a record has a copy of such data, so that the first claim reads no body
+_WAIT_S_MIN: Final = 0.1  # a leader answers a shorter wait almost at once, so the waiter pauses
+_WAIT_S_MAX: Final = 60.0
+
+
+class Enqueued(NamedTuple):
+    """The `id` of a job. Unless it `is_new`, an earlier job has that id, and nothing was enqueued."""
+
+    id: str
+    is_new: bool
+
+
+class Owner(NamedTuple):
+    """The `name` and the `id` of the tenant of a job. Both are empty for a shared task."""
+
+    name: str = ""
+    id: str = ""
+
+
+NO_OWNER: Final = Owner()
+
+
+def new_job(  # noqa: PLR0913 - most of them have defaults
+    rows: TaskRows,
+    options: TaskOptions,
+    around: Surroundings,
+    data: bytes,
+    *,
+    ready_ms: int,
+    job_id: str = "",
+    key: str = "",
+    nonce: bytes = b"",
+    owner: Owner = NO_OWNER,
+) -> tuple[Record, Put]:
+    """Return the record of a new job, and the put of its body."""
+    record = Record(
+        owner.id + tasks.job_id(job_id or around.token_bytes(tasks.DIGEST_BYTES).hex(), rows.queue, options.tag),
+        note=str(ready_ms),
+        task=options.name,
+        nonce=nonce or around.token_bytes(tasks.NONCE_BYTES),
+        subqueue=owner.id + tasks.subqueue_of(options.label, key) if options.has_limits else "",
+        data=data if len(data) <= _COPIED_BYTES_MAX else None,
+        tenant=owner.name,
+    )
+    return record, Put(rows.body_key(record.id), ops.value_bytes(record.nonce + data))
+
+
+def new_tick_job(
+    transaction: TransactionBuffer,
+    rows: TaskRows,
+    options: TaskOptions,
+    around: Surroundings,
+    times_ms: tuple[int, int],
+    *,
+    is_exempt: bool,
+    owner: Owner = NO_OWNER,
+) -> str:
+    """Add the job of a schedule to a transaction, and return its ID. `times_ms` has the tick and the present time."""
+    nonce, ready_ms = tasks.tick_nonce(times_ms[0]), times_ms[1]
+    job_id = tasks.EXEMPT_ID + around.token_bytes(tasks.DIGEST_BYTES).hex() if is_exempt else ""
+    record, body = new_job(
+        rows, options, around, b"", ready_ms=ready_ms, job_id=job_id, key=options.tick_key, nonce=nonce, owner=owner
+    )
+    rows.enqueue_in(transaction, record, 0)
+    transaction.write(rows.table, body)
+    return record.id
+
+
+class TaskJobs:
+    """The jobs of one task. Their data and results are bytes, which the caller encodes.
+
+    A `per_tenant` task has its jobs in partitions. `TenantJobs` reaches them through `of_tenant`.
+    """
+
+    def __init__(self, app: str, options: TaskOptions, around: Surroundings, partition: str = "") -> None:
+        self._rows = TaskRows(app, options.queue, partition)
+        self._owner = NO_OWNER
+        self._partitions: dict[str, TaskJobs] = {}
+        self._opened_for: object = None
+        self._options = options
+        self._around = around
+        self._dates = NewDates(self._rows, around)
+
+    def open_to_tenants(self, connection: object) -> Steps[None]:
+        """Show operators that the partitions have jobs in the task's queue. This reads once for each connection."""
+        if self._opened_for is not connection:
+            yield from pauses.open_to_tenants(self._rows)
+            self._opened_for = connection
+
+    def of_tenant(self, partition: str, owner: Owner) -> "TaskJobs":
+        """Return the jobs of one tenant. Its calls do not check the tenant row."""
+        if partition not in self._partitions:
+            self._partitions[partition] = TaskJobs(self._rows.app, self._options, self._around, partition)
+        jobs = copy(self._partitions[partition])
+        jobs._owner = owner
+        return jobs
+
+    def enqueue(
+        self,
+        data: bytes,
+        *,
+        key: str = "",
+        id: str | None = None,
+        delay_s: Duration = 0,
+        at_ms: int | None = None,
+        transaction: TransactionBuffer | None = None,
+    ) -> Steps[Enqueued]:
+        """Add a job, now or at the commit of a transaction. It is due after `delay_s`, or at the time of day `at_ms`.
+
+        With an `id`, nothing is added while a job with that id is unfinished, is a dead letter, or has its result.
+        """
+        rows, wait_ms = self._rows, delay_ms(max(seconds(delay_s, "delay_s"), 0))
+        if wait_ms and at_ms is not None:
+            raise InvalidRequest("at and delay_s cannot be combined")
+        if not isinstance(key, str):
+            raise InvalidRequest(f"the key of a job must be a str, not {type(key).__name__}")
+        job_id = "" if id is None else self._options.job_id(id)
+        ready_ms, has_passed = self._around.wall_ms() + wait_ms, False
+        if at_ms is not None:
+            at_ms = max(at_ms, 0)
+            has_passed = yield from self._dates.has_passed(at_ms)
+            ready_ms = max(at_ms, self._dates.now_ms())
+        record, body = new_job(
+            rows, self._options, self._around, data, ready_ms=ready_ms, job_id=job_id, key=key, owner=self._owner
+        )
+        unused = [body.key, rows.key(tasks.VALUE, record.id)] if job_id else []
+        writes: list[Put | Delete] = [body, Delete(rows.key(tasks.CANCELLED, record.id))] if job_id else [body]
+        checks = [CheckVersion(one, 0) for one in unused]
+        if at_ms is not None and has_passed:
+            if transaction is None:
+                is_new = yield from self._dates.write_unless_waiting(at_ms, [*checks, *writes, *rows.to_end(record)])
+                if is_new is not None:
+                    return Enqueued(record.id, is_new)
+            elif (yield from self._dates.sees_none_until(transaction, at_ms)):
+                at_ms = None
+        try:
+            if transaction is not None:
+                is_new = yield from self._join(transaction, record, wait_ms, at_ms, unused, writes)
+                return Enqueued(record.id.removeprefix(self._owner.id), is_new)
+            entry = yield from (rows.enqueue(record, wait_ms) if at_ms is None else self._dates.enqueue(record, at_ms))
+        except ZkvError as error:
+            raise error.with_effect("none") from None  # no job was put
+        results = yield rows.batch(*checks, *writes, *entry)
+        return Enqueued(record.id, results is not None)
+
+    def _join(
+        self,
+        transaction: TransactionBuffer,
+        record: Record,
+        wait_ms: int,
+        at_ms: int | None,
+        unused: list[bytes],
+        writes: list[Put | Delete],
+    ) -> Steps[bool]:
+        """Add a job to a transaction, unless one of the `unused` rows exists. They are reads of the transaction."""
+        table = self._rows.table
+        transaction.require_open()
+        if any((yield from transaction.mget(table, unused, check=True)).values()):
+            return False
+        transaction.begin_operation()
+        if at_ms is None:
+            self._rows.enqueue_in(transaction, record, wait_ms)
+        else:
+            self._dates.enqueue_in(transaction, record, at_ms)
+        for write in writes:
+            transaction.write(table, write)
+        transaction.end_operation()
+        return True
+
+    def confirm_start(self, job: TaskJob) -> Steps[bool]:
+        """Return whether the task's rate lets a claimed job start now. Only a late start needs requests."""
+        assert self._options.rate is not None
+        try:
+            return (yield from count_late_start(self._rows_of(job), self._options.rate, job, self._around))
+        except ZkvError as error:
+            if is_temporary(error):
+                return False
+            raise
+
+    def _rows_of(self, job: TaskJob) -> TaskRows:
+        app, tenant = self._rows.app, job.record.tenant
+        if tenant:
+            return TaskRows(app, job.queue, tenants.partition_of(app, tenant))
+        return self._rows if job.queue == self._options.queue else TaskRows(app, job.queue)
+
+    def acknowledge(self, job: TaskJob, result: bytes | None, transaction: TransactionBuffer) -> None:
+        """Finish a job at the commit of a transaction, which raises LeaseLost if the worker no longer holds the job."""
+        rows = self._rows_of(job)
+        writes = completion(rows, self._options, job.record, result)
+        transaction.begin_operation()
+        transaction.write_or_raise(rows.table, end_of_hold(rows, job), job.lost)
+        for write in writes:
+            transaction.write(rows.table, write)
+        transaction.end_operation()
+
+    def in_queue_of(self, job_id: str) -> Steps["TaskJobs"]:
+        """Return the task's jobs in the queue that a job's id names. Only a former queue of the task needs requests."""
+        options, app, partition = self._options, self._rows.app, self._rows.partition
+        if tasks.job_id(job_id, options.queue, options.tag) == job_id:
+            return self
+        for queue in (yield from stored_queues(partition or app)):
+            if tasks.job_id(job_id, queue, options.tag) == job_id:
+                jobs = TaskJobs(app, options._replace(queue=queue), self._around, partition)
+                jobs._owner = self._owner
+                return jobs
+        return self  # that queue has no rows, so the job is absent everywhere
+
+    def job(self, id: str, transaction: TransactionBuffer | None = None) -> StoredJob:
+        """Return the job with its own id, or with one of the caller's choice."""
+        return StoredJob(self._rows, self._owner.id + self._options.job_id(id), transaction)
+
+    def status(self, id: str) -> Steps[JobStatus]:
+        """Read the state of a job."""
+        return self.job(id).status()
+
+    def wait(
+        self, id: str, timeout_s: Duration | None, on_found: Callable[[], None] = lambda: None
+    ) -> Steps[JobStatus]:
+        """Return the status when the job has ended, or after `timeout_s`. Until then, the wait outlasts outages.
+
+        It calls `on_found` when it reads the job's body, because a finished job can leave no row.
+        """
+        job_id, limit_s = self._options.job_id(id), optional_seconds(timeout_s, "timeout_s")
+        if limit_s is not None and limit_s < 0:
+            raise InvalidRequest(f"timeout_s must be at least 0, not {timeout_s!r}")
+        end_ms = inf if limit_s is None else self._around.now_ms() + limit_s * 1_000
+        while True:
+            try:
+                status, version = yield from self.job(job_id).status_and_version()
+                if version:
+                    on_found()
+                if status.has_ended or self._around.now_ms() >= end_ms:
+                    return status
+                yield from self._await_end(self._owner.id + job_id, version, end_ms)
+            except ZkvError as error:
+                if not is_temporary(error) or self._around.now_ms() >= end_ms:
+                    raise
+                yield Pause(OUTAGE_PAUSE_S)
+
+    def _await_end(self, job_id: str, body_version: int, end_ms: float) -> Steps[None]:
+        rows = self._rows
+        unfinished = CheckVersion(rows.body_key(job_id), body_version), CheckVersion(rows.dead_key(job_id), 0)
+        with suppress(Timeout, Unavailable):  # the next read shows whether the shard answers
+            while (left_s := (end_ms - self._around.now_ms()) / 1_000) >= _WAIT_S_MIN:
+                if (yield TimeLimited(wait_for_any(rows.table, *unfinished), min(left_s, _WAIT_S_MAX))):
+                    return
+            yield Pause(max(left_s, 0))
+
+    def cancel(self, id: str, transaction: TransactionBuffer | None = None) -> Steps[bool]:
+        """Cancel a job as `StoredJob.cancel` does."""
+        return self.job(id, transaction).cancel()

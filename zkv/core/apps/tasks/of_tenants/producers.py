@@ -1,0 +1,82 @@
+"""Queues and finds the jobs of a task in one tenant (rule 103)."""
+
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+
+from zkv.core.apps.tasks.held import TaskJob
+from zkv.core.apps.tasks.jobs import Enqueued, Owner, TaskJobs
+from zkv.core.apps.tasks.stored_job import JobStatus
+from zkv.core.apps.tenants.tenant import KnownTenants, Tenant
+from zkv.core.client.steps import Pause, Steps
+from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.errors import Conflict, ZkvError
+
+T = TypeVar("T")
+_ATTEMPTS_MAX: Final = 100
+_CONFLICT_PAUSE_S: Final = 0.001  # times the number of the attempt
+
+
+class TenantJobs:
+    """The calls of `TaskJobs` in one use of a tenant's name. Each raises NoSuchTenant."""
+
+    def __init__(self, jobs: TaskJobs, tenant: Tenant, known: KnownTenants) -> None:
+        self._jobs = jobs
+        self._tenant = tenant
+        self._known = known
+
+    def enqueue(self, data: bytes, *, transaction: TransactionBuffer | None = None, **options: Any) -> Steps[Enqueued]:
+        """Add a job in a commit that requires the tenant row. That is one request if the row is cached."""
+        try:
+            yield from self._jobs.open_to_tenants(self._known)
+        except ZkvError as error:
+            raise error.with_effect("none") from None
+        if transaction is not None:
+            return (yield from self._enqueue(data, transaction, options))
+        attempt = 0
+        while True:
+            own = TransactionBuffer()
+            own.may_assume = not attempt
+            try:
+                enqueued = yield from self._enqueue(data, own, options)
+                yield from own.run_commit()
+            except Conflict:
+                if attempt >= _ATTEMPTS_MAX:
+                    raise
+            except ZkvError as error:
+                raise error.with_effect(error.effect if own.may_have_effect else "none") from None
+            else:
+                return enqueued
+            yield Pause(attempt * _CONFLICT_PAUSE_S)
+            attempt += 1
+
+    def _enqueue(self, data: bytes, transaction: TransactionBuffer, options: dict[str, Any]) -> Steps[Enqueued]:
+        jobs = yield from self.resolved(transaction)
+        return (yield from jobs.enqueue(data, transaction=transaction, **options))
+
+    def resolved(self, transaction: TransactionBuffer | None) -> Steps[TaskJobs]:
+        """Read the tenant row, in the transaction if there is one, and return the jobs of its ID."""
+        tenant = self._tenant
+        if transaction is None:
+            found = yield from tenant.read(self._known)
+        else:
+            found = yield from tenant.within(self._known, transaction)
+        return self._jobs.of_tenant(tenant.partition, Owner(tenant.name, found.record.id))
+
+    def reading(self, transaction: TransactionBuffer | None, read: Callable[[TaskJobs], Steps[T]]) -> Steps[T]:
+        """Read jobs, and then the tenant row again: the jobs of a dropped tenant vanish as finished ones do."""
+        result = yield from read((yield from self.resolved(transaction)))
+        if transaction is None:
+            yield from self._tenant.read(self._known)
+        return result
+
+    def status(self, id: str) -> Steps[JobStatus]:
+        """Read the state of a job."""
+        return self.reading(None, lambda jobs: jobs.status(id))
+
+    def cancel(self, id: str, transaction: TransactionBuffer | None = None) -> Steps[bool]:
+        """Cancel a job as `StoredJob.cancel` does."""
+        return (yield from (yield from self.resolved(transaction)).cancel(id, transaction))
+
+    def acknowledge(self, job: TaskJob, result: bytes | None, transaction: TransactionBuffer) -> Steps[None]:
+        """Finish a job at the commit of a transaction, which also requires the tenant row."""
+        (yield from self.resolved(transaction)).acknowledge(job, result, transaction)

@@ -1,0 +1,149 @@
+"""Types as codecs: pydantic converts those that contain one of its models, and msgspec all others.
+
+pydantic is no dependency. It is imported only for a type that the program has made with it.
+"""
+
+import inspect
+import warnings
+from collections.abc import Callable, Iterable
+from functools import partial
+from importlib import import_module
+from typing import Annotated, Any, Final, TypeAlias, get_args, get_origin
+
+import msgspec
+import msgspec.inspect
+
+from zkv.core.client.codecs.hooks import (
+    ID_MARK,
+    as_declared,
+    as_marked,
+    as_text,
+    has_marked_ids,
+    is_object_id,
+    with_object_ids,
+)
+from zkv.core.client.codecs.validation import (
+    ALIAS_TARGETS,
+    RejectedByValidator,
+    declared_parts,
+    open_adapter,
+    reachable,
+    validation_error,
+    validator_of,
+)
+
+Functions: TypeAlias = tuple[Callable[[Any], bytes], Callable[[bytes], Any]]  # encode, decode
+_JSON_CLASSES: Final = (dict, list, str, int, float)
+
+
+def is_type(codec: object) -> bool:
+    """Whether this is a class, a form such as `list[int]`, or an alias of one."""
+    is_alias = any(hasattr(codec, name) for name in ALIAS_TARGETS)
+    return isinstance(codec, type) or get_origin(codec) is not None or is_alias
+
+
+def needs_pydantic(kind: Any) -> bool:
+    """Whether a type contains a model or another class that only pydantic converts."""
+    return any(hasattr(part, "__get_pydantic_core_schema__") for part in reachable(kind, _inner_types))
+
+
+def json_functions(kind: Any) -> Functions:
+    """Return the conversions of a type to JSON and back. Raises TypeError or NameError if there are none."""
+    parts = list(reachable(kind, _inner_types))
+    if needs_pydantic(kind):
+        return _pydantic_functions(kind, parts)
+    try:
+        return _msgspec_functions(kind)
+    except TypeError:
+        if not any(hasattr(part, "__pydantic_validator__") for part in parts):
+            raise
+    return _pydantic_functions(kind, parts)  # a pydantic dataclass with a field that only pydantic knows
+
+
+def _msgspec_functions(kind: Any) -> Functions:
+    info = msgspec.inspect.type_info(kind)
+    for part in reachable(info, _required_parts):
+        if isinstance(part, msgspec.inspect.CustomType) and not (_is_open(part) or _has_hook(part.cls)):
+            raise TypeError(f"JSON cannot be decoded as {part.cls.__name__}")
+    is_open = any(map(_is_open, reachable(info, _all_parts)))
+    encode = partial(msgspec.json.encode, enc_hook=as_marked if is_open else as_text)
+    parse, validate = msgspec.json.Decoder(kind, dec_hook=as_declared).decode, validator_of(kind)
+
+    def decode(data: bytes) -> Any:
+        value = with_object_ids(parse(data)) if has_marked_ids(data) else parse(data)
+        if validate is not None:
+            try:
+                validate(value)
+            except RejectedByValidator:
+                if encode(value) != data:  # this codec has not written it
+                    raise
+                warnings.warn(f"a validator rejects stored fields of {kind}; they may be its own output", stacklevel=1)
+        return value
+
+    return encode, decode if is_open or validate else parse
+
+
+def _is_open(info: object) -> bool:
+    """Whether this part of a type takes values of any class."""
+    if isinstance(info, msgspec.inspect.CustomType):
+        return any(issubclass(one, info.cls) for one in _JSON_CLASSES)
+    return isinstance(info, msgspec.inspect.AnyType)
+
+
+def _has_hook(kind: object) -> bool:
+    return is_object_id(kind) or (isinstance(kind, type) and issubclass(kind, str))
+
+
+def _pydantic_functions(kind: Any, parts: list[object]) -> Functions:
+    """Fields are stored under their names, because a field's aliases for writing and reading can differ."""
+    pydantic = import_module("pydantic")
+    if "by_name" not in inspect.signature(pydantic.TypeAdapter.validate_json).parameters:
+        raise TypeError(f"it needs pydantic 2.11 or later, not {pydantic.VERSION}")
+    if pydantic.BaseModel in parts:
+        raise TypeError("BaseModel itself has no fields")
+    try:
+        adapter = open_adapter(kind) if any(map(is_object_id, parts)) else pydantic.TypeAdapter(kind)
+        adapter.rebuild()  # otherwise an undefined name fails only at the first value
+    except pydantic.PydanticUserError as error:
+        raise TypeError(error.message) from error
+
+    def encode(value: object) -> bytes:
+        ids = []
+
+        def convert(unknown: object) -> object:
+            ids.append(unknown)
+            return {"$oid": as_text(unknown)}
+
+        data: bytes = adapter.dump_json(value, by_alias=False, round_trip=True, warnings=False, fallback=convert)
+        return data.replace(b'{"$oid":', ID_MARK) if ids else data
+
+    def decode(data: bytes) -> Any:
+        try:
+            if has_marked_ids(data):  # pydantic takes an ObjectId only from Python values
+                return adapter.validate_python(with_object_ids(msgspec.json.decode(data)), strict=False, by_name=True)
+            return adapter.validate_json(data, by_name=True)
+        except pydantic.ValidationError as error:
+            raise validation_error(error) from error
+
+    return encode, decode
+
+
+def _inner_types(kind: Any) -> Iterable[object]:
+    if get_origin(kind) is Annotated:
+        return get_args(kind)[:1]
+    is_for_msgspec = hasattr(kind, "__struct_fields__") or hasattr(kind, "__attrs_attrs__")
+    is_closed = isinstance(kind, type) and (is_for_msgspec or hasattr(kind, "model_fields_set"))
+    return () if is_closed else declared_parts(kind)
+
+
+def _required_parts(info: object) -> Iterable[object]:
+    """The parts of msgspec's description of a type. A field with a default is left out: values can do without it."""
+    return () if isinstance(info, msgspec.inspect.Field) and not info.required else _all_parts(info)
+
+
+def _all_parts(info: object) -> Iterable[object]:
+    if isinstance(info, msgspec.inspect.Field):
+        return [info.type]
+    if isinstance(info, msgspec.inspect.Type):
+        return msgspec.structs.astuple(info)
+    return info if isinstance(info, tuple) else ()

@@ -1,0 +1,190 @@
+"""Runs the checks of pydantic that msgspec skips: those of its dataclasses, and its constraints in annotations.
+
+A check can refuse a stored value, but does not change it. Stored fields are already converted. So no constructor runs,
+and no validator that takes raw input.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from copy import copy
+from functools import partial
+from importlib import import_module
+from inspect import signature
+from typing import Annotated, Any, Final, NewType, TypeAlias, get_args, get_origin, get_type_hints
+
+import msgspec
+
+from zkv.core.client.codecs.object_state import attributes_of, is_record
+
+Check: TypeAlias = Callable[[Any], object]
+ALIAS_TARGETS: Final = ("__value__", "__supertype__")  # of a `type` statement, and of a NewType
+_TAKING_RAW_INPUT: Final = ("BeforeValidator", "WrapValidator", "PlainValidator", "Json", "SkipValidation")
+
+
+class RejectedByValidator(msgspec.ValidationError):
+    """A function of the user has rejected a value. Unlike a constraint, it need not accept what it has returned."""
+
+
+def validator_of(kind: Any) -> Check | None:
+    """Return what checks a value that msgspec has decoded as this type, or None if nothing is left to check.
+
+    It raises msgspec.ValidationError.
+    """
+    classes = [part for part in reachable(kind, declared_parts) if _has_fields(part)]
+    checks, whole = {one: list(_checks(one)) for one in classes}, _constraints(kind)
+    if whole is None and not any(checks.values()):
+        return None
+
+    def objects_in(value: Any) -> Iterable[object]:
+        if isinstance(value, dict | list | tuple | set | frozenset):
+            return value.values() if isinstance(value, dict) else value
+        return attributes_of(value).values() if type(value) in checks else ()
+
+    def validate(value: object) -> None:
+        try:
+            if whole is not None:
+                whole(value)
+            for part in reachable(value, objects_in):
+                for check in checks.get(type(part), ()):
+                    check(part)
+        except (ValueError, TypeError) as error:
+            raise validation_error(error) from error
+
+    return validate
+
+
+def validation_error(error: Any) -> msgspec.ValidationError:
+    """Convert the error of a check. The text of pydantic's quotes the value, which can be large or private."""
+    if not type(error).__module__.startswith("pydantic_core") or not hasattr(error, "errors"):
+        return msgspec.ValidationError(str(error))
+    first = error.errors()[0]
+    place = ".".join(["$", *map(str, first["loc"])])
+    kind = RejectedByValidator if first["type"] in ("value_error", "assertion_error") else msgspec.ValidationError
+    return kind(f"{first['msg']} - at `{place}`")
+
+
+def open_adapter(kind: Any, **config: object) -> Any:
+    """Return pydantic's adapter for a type that may contain classes which pydantic does not know."""
+    new_type: Any = NewType  # pydantic takes no configuration together with a class
+    config["arbitrary_types_allowed"] = True
+    return import_module("pydantic").TypeAdapter(new_type("Value", kind), config=config)
+
+
+def reachable(first: object, parts_of: Callable[[Any], Iterable[object]]) -> Iterator[Any]:
+    """Yield `first` and its parts at all depths, each once, also if a type refers to itself."""
+    seen, pending = {id(first): first}, [first]
+    while pending:
+        yield (one := pending.pop())
+        new = {id(part): part for part in parts_of(one) if id(part) not in seen}
+        seen |= new
+        pending += new.values()
+
+
+def declared_parts(kind: Any) -> Iterable[object]:
+    """The types of a class's fields, or the arguments of a form such as `list[int]`."""
+    return field_types(kind).values() if _has_fields(kind) else _arguments(kind)
+
+
+def _arguments(kind: Any) -> Iterable[object]:
+    if get_origin(kind) is not None:
+        return get_origin(kind), *get_args(kind)
+    if isinstance(kind, type) and issubclass(kind, dict):  # the values of a TypedDict do not know their class
+        return field_types(kind).values()
+    return [getattr(kind, name) for name in ALIAS_TARGETS if hasattr(kind, name)]
+
+
+def _has_fields(kind: object) -> bool:
+    return isinstance(kind, type) and (is_record(kind) or hasattr(kind, "_fields"))
+
+
+def field_types(kind: type) -> dict[str, Any]:
+    """Return the annotations of a class by name, or none if one cannot be evaluated."""
+    with suppress(NameError):  # msgspec reports the name if it needs it
+        return get_type_hints(kind, include_extras=True)
+    return {}
+
+
+def _checks(kind: Any) -> Iterator[Check]:
+    if hasattr(kind, "__dataclass_fields__") and "__pydantic_validator__" in vars(kind):
+        yield _dataclass_check(kind)
+        return
+    for name, hint in field_types(kind).items():
+        if check := _constraints(hint):
+            yield partial(_check_field, name, check, getattr(signature(kind).parameters.get(name), "default", None))
+
+
+def _check_field(name: str, check: Check, default: object, value: object) -> None:
+    if getattr(value, name) != default:
+        check(getattr(value, name))
+
+
+def _dataclass_check(kind: Any) -> Check:
+    """Return the check of a pydantic dataclass. Its own validator would make a new instance from raw input."""
+    import_module("pydantic.dataclasses").rebuild_dataclass(kind, raise_errors=False)  # resolves later classes
+    pydantic = import_module("pydantic")
+    after, decorators = pydantic.AfterValidator, kind.__pydantic_decorators__
+    functions, limits, config = dict[str, Any](), dict[str, Any](), getattr(kind, "__pydantic_config__", {})
+    fields = {name: field for name, field in kind.__pydantic_fields__.items() if field.init is not False}
+    for name, field in fields.items():
+        own = [one for one in decorators.field_validators.values() if {name, "*"} & {*one.info.fields}]
+        notes = [*field.metadata, *(after(one.func) for one in own if one.info.mode == "after")]
+        if any(one.info.mode in ("plain", "wrap") for one in own) or _converts(Annotated[field.annotation, 0, *notes]):
+            functions[name] = limits[name] = Any
+            continue
+        skip = None if field.is_required() else pydantic.WrapValidator(partial(_unless_default, field))
+        functions[name] = Annotated[field.annotation, *(one for one in notes if type(one) is after), skip]
+        limits[name] = Annotated[field.annotation, *(one for one in notes if type(one) is not after), skip]
+    typed_dict = partial(import_module("typing_extensions").TypedDict, "Fields", total=False)
+    of_fields, of_limits = open_adapter(typed_dict(functions), **config), open_adapter(typed_dict(limits), **config)
+    last = [after(one.func) for one in decorators.model_validators.values() if one.info.mode == "after"]
+    of_whole = open_adapter(Annotated[Any, None, *last])
+    has_validators = last or any(type(note) is after for hint in functions.values() for note in get_args(hint))
+
+    def check(value: Any) -> None:
+        stored: dict[str, Any] = {}
+        for name, field in fields.items():
+            if type(getattr(value, name)) is type(field):  # msgspec takes `Field(...)` itself for the default
+                if field.is_required():
+                    raise ValueError(f"Object missing required field `{name}`")
+                object.__setattr__(value, name, field.get_default(call_default_factory=True, validated_data=stored))
+            stored[name] = getattr(value, name)
+        if has_validators:
+            twin = copy(value)  # a validator may change what it gets
+            for name, part in of_fields.validate_python(stored, strict=False, by_alias=False, by_name=True).items():
+                object.__setattr__(twin, name, part)
+            of_whole.validate_python(twin)
+            # If a validator changes a field, the constraints describe its input, which is not stored.
+            stored = {name: part for name, part in stored.items() if part == getattr(twin, name)}
+        of_limits.validate_python(stored, strict=False, by_alias=False, by_name=True)
+
+    return check
+
+
+def _unless_default(field: Any, value: object, check: Check) -> object:
+    """pydantic validates no default. A factory other than a built-in class must not run again."""
+    default = field.default_factory() if field.default_factory in (list, dict, set, tuple, str, int) else field.default
+    return copy(value) if value == default else check(value)
+
+
+def _notes(hint: Any) -> list[object]:
+    return [note for part in reachable(hint, _arguments) if get_origin(part) is Annotated for note in get_args(part)]
+
+
+def _converts(hint: Any) -> bool:
+    """Whether the checks of an annotation are meant for raw input, or would make an instance again."""
+    configs = [getattr(part, "__pydantic_config__", {}) for part in reachable(hint, _arguments)]
+    return any(config.get("revalidate_instances") == "always" for config in configs) or any(
+        type(note).__name__ in _TAKING_RAW_INPUT or getattr(note, "to_upper", None) or getattr(note, "to_lower", None)
+        for note in _notes(hint)
+    )
+
+
+def _constraints(hint: Any) -> Check | None:
+    """Return the check of an annotation such as `list[PositiveInt]`. The classes in it have their own checks."""
+    notes = [] if _converts(hint) else _notes(hint)
+    if not any(type(note).__module__.partition(".")[0] in ("pydantic", "annotated_types") for note in notes):
+        return None
+    # annotated_types alone checks nothing, and pydantic does not know each type, such as `typing.TypedDict` in 3.11.
+    with suppress(ImportError), suppress(import_module("pydantic").PydanticUserError):
+        return partial(open_adapter(hint).validate_python, by_name=True)
+    return None

@@ -1,0 +1,154 @@
+"""Codecs: convert the values of tables and queues to bytes and back.
+
+The built-in codecs refuse a value that they would not return as it was given.
+"""
+
+from collections.abc import Callable
+from functools import lru_cache, partial
+from inspect import Parameter
+from types import UnionType
+from typing import Any, Final, Generic, Literal, Protocol, TypeAlias, TypeVar, runtime_checkable
+
+import msgspec
+
+from zkv.core.client.codecs.diagnosis import ENCODING_ERRORS, changed_part, kind_of, refused_part
+from zkv.core.client.codecs.hooks import as_extension, from_extension
+from zkv.core.client.codecs.types import Functions, is_type, json_functions
+from zkv.errors import CodecError, InvalidRequest
+
+T = TypeVar("T")
+
+
+@runtime_checkable
+class Codec(Protocol[T]):
+    """Converts values to bytes and back. An exception of either method reaches the caller as a CodecError."""
+
+    def encode(self, value: T, /) -> bytes:
+        """Return the bytes to store."""
+
+    def decode(self, data: bytes, /) -> T:
+        """Return the value of stored bytes."""
+
+
+AnyCodec: TypeAlias = Literal["bytes", "text", "json", "msgpack"] | type[Any] | UnionType | Codec[Any]
+
+
+class _Refused(ValueError):
+    """A built-in codec refuses a value. The message names the type."""
+
+
+class ValueCodec(Generic[T]):
+    """The codec of the values in one table. Its errors name the table and the key."""
+
+    def __init__(self, table: str, codec: AnyCodec) -> None:
+        if not isinstance(table, str):
+            raise InvalidRequest(f"the table name must be a str, not {table!r}")
+        self._table = table
+        self.given = codec
+        self._encode, self._decode = _functions(codec)
+        self._other_codec = 'give codec="json"' if codec in ("bytes", "text") else "use another codec"
+        self._reads_counters = codec in ("bytes", "text", "json", int)
+
+    def encode(self, key: bytes | str, value: T) -> bytes:
+        """Encode `value` as bytes. A failure raises CodecError; `key` only serves to name the row in that error."""
+        try:
+            return _bytes(self._encode(value))
+        except Exception as error:
+            cause = (
+                str(error) if isinstance(error, _Refused) else f"{error} (the type of the value is {kind_of(value)})"
+            )
+            raise self._error(key, "encoded", cause, f"convert the value, or {self._other_codec}") from error
+
+    def decode(self, key: bytes | str, data: bytes) -> T:
+        """Decode the stored `data`. A failure raises CodecError; `key` only serves to name the row in that error."""
+        try:
+            value: T = self._decode(data)
+        except Exception as error:
+            raise self._error(key, "decoded", str(error), 'read it with the codec that wrote it, or "bytes"') from error
+        return value
+
+    def require_counters(self) -> None:
+        """Raise InvalidRequest unless the codec reads a decimal integer as that number or as its digits."""
+        if not self._reads_counters:
+            what = f"increment stores a decimal integer, which this codec of table {self._table} does not read"
+            raise InvalidRequest(what, advice='use the codec int, "json", "text" or "bytes"')
+
+    def _error(self, key: bytes | str, verb: str, cause: str, advice: str) -> CodecError:
+        what = f"the value of key {key!r} in table {self._table} cannot be {verb}: {cause}"
+        return CodecError(what, table=self._table, key=key, advice=advice)
+
+
+def codec_for(annotation: Any) -> AnyCodec:
+    """Return the codec for the values of an annotated parameter or result. One that names no type gives "json"."""
+    if annotation in (Parameter.empty, Any, object):
+        return "json"
+    codec: AnyCodec = "bytes" if annotation is bytes else annotation
+    return codec
+
+
+def _functions(codec: AnyCodec) -> Functions:
+    if isinstance(codec, str):
+        if codec in _NAMED:
+            return _NAMED[codec]
+    elif is_type(codec):
+        try:
+            return _of_class(codec) if isinstance(codec, type) else _of_type(codec)
+        except (TypeError, NameError) as error:
+            advice = "use a dataclass, a pydantic model, or an object (not a class) with `encode` and `decode`"
+            raise InvalidRequest(f"{codec!r} cannot be a codec: {error}", advice=advice) from error
+    elif isinstance(codec, Codec) and all(map(callable, (codec.encode, codec.decode))):
+        return codec.encode, codec.decode
+    kinds = '"bytes", "text", "json", "msgpack", a type, or an object with `encode` and `decode`'
+    raise InvalidRequest(f"a codec is {kinds}, not {codec!r}")
+
+
+def _of_type(kind: object) -> Functions:
+    return _checked("JSON", *json_functions(kind))
+
+
+_of_class: Final[Callable[[Any], Functions]] = lru_cache(256)(_of_type)  # some programs make a handle for each call
+
+
+def _checked(name: str, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any]) -> Functions:
+    def encode_exactly(value: object) -> bytes:
+        try:
+            data = encode(value)
+        except RecursionError as error:
+            raise _Refused(
+                f"{name} cannot hold value ({kind_of(value)}): it is too deep, or contains itself"
+            ) from error
+        except ENCODING_ERRORS as error:
+            raise _Refused(f"{name} cannot hold {refused_part(value, encode)}: {error}") from error
+        try:
+            decoded = decode(data)
+        except msgspec.ValidationError as error:
+            raise _Refused(f"this {kind_of(value)} could not be read back: {error}") from error
+        if change := changed_part(value, decoded):
+            raise _Refused(f"{name} would return {change}")
+        return data
+
+    return encode_exactly, decode
+
+
+def _bytes(value: object) -> bytes:
+    if not isinstance(value, bytes | bytearray | memoryview):
+        raise _Refused(f"expected bytes, got {type(value).__name__}")
+    return bytes(value)
+
+
+def _text(value: object) -> bytes:
+    if not isinstance(value, str):
+        raise _Refused(f"expected a str, got {type(value).__name__}")
+    return str.encode(value)
+
+
+_NAMED: Final[dict[str, Functions]] = {
+    "bytes": (_bytes, bytes),
+    "text": (_text, bytes.decode),
+    "json": _of_type(Any),
+    "msgpack": _checked(
+        "MessagePack",
+        partial(msgspec.msgpack.encode, enc_hook=as_extension),
+        msgspec.msgpack.Decoder(ext_hook=from_extension).decode,
+    ),
+}

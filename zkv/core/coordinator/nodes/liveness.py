@@ -122,6 +122,19 @@ class Liveness:
         last_heard_ms = min(last_heard_ms, self.unreachable_since_ms.get(node, last_heard_ms))
         return self.now_ms - max(last_heard_ms, self.listening_since_ms)
 
+    def is_dead(self, info: NodeInfo, silent_since_ms: int, grace_ms: int) -> bool:
+        """Whether a node has been down for longer than the grace period.
+
+        A node with a named replacement gets no grace period.
+
+        Pauses of this coordinator count as well. Otherwise a coordinator with frequent pauses would never declare a
+        node dead. After a pause, nodes that have returned get `down_ms` to send a heartbeat.
+        """
+        if info.replacement:
+            return True
+        is_late = self.now_ms - silent_since_ms >= grace_ms
+        return is_late and self.silent_ms(info.node) >= min(grace_ms, self.down_ms)
+
     def state_of(self, info: NodeInfo) -> NodeState:
         """Return the state that the map should show for the node: UP if it is heard and its peers can reach it.
 

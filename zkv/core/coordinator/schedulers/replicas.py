@@ -83,7 +83,8 @@ class ReplicaScheduler:
             for node, info in nodes.items()
             if info.state == NodeState.DOWN
         }
-        dead = frozenset(node for node in self._silent_since_ms if self._is_dead(nodes[node], grace_ms))
+        silent = self._silent_since_ms.items()
+        dead = frozenset(node for node, since_ms in silent if self._liveness.is_dead(nodes[node], since_ms, grace_ms))
         is_due, self._is_due = self._is_due and now_ms >= self._next_ms, self._is_due and now_ms < self._next_ms
         before = (self.dead, self._is_stable, len(self._excluded_until_ms), len(self._pinned_until_ms))
         self.dead, self._is_stable = dead, now_ms >= self._stable_from_ms
@@ -201,19 +202,6 @@ class ReplicaScheduler:
     def clear_exclusions(self) -> None:
         """End all exclusions, because an administrator requested another change."""
         self._excluded_until_ms.clear()
-
-    def _is_dead(self, info: NodeInfo, grace_ms: int) -> bool:
-        """Whether a node has been down for longer than the grace period.
-
-        A node with a named replacement gets no grace period.
-
-        Pauses of this coordinator count as well. Otherwise a coordinator with frequent pauses would never declare a
-        node dead. After a pause, nodes that have returned get `down_ms` to send a heartbeat.
-        """
-        if info.replacement:
-            return True
-        is_late = self._liveness.now_ms - self._silent_since_ms[info.node] >= grace_ms
-        return is_late and self._liveness.silent_ms(info.node) >= min(grace_ms, self._liveness.down_ms)
 
     def _may_balance(self, changeset: Changeset, eligibility: NodeEligibility) -> bool:
         """Whether balancing may run: it is on, the nodes are stable, all that stay are up, and no repair or drain runs.

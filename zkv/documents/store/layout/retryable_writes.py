@@ -245,7 +245,7 @@ class RetryableWrite:
 
     @property
     def must_end(self) -> bool:
-        """Whether this write must stop, when another caller's operation is about to commit it (`job_queues`).
+        """Whether this write must stop, when another caller's operation is about to commit it (`write_queues`).
 
         The time limit of an attempt stops only the requests of its own operation. The other operation may have no
         limit, so it has to ask.

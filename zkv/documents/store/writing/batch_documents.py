@@ -21,8 +21,8 @@ from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.store.writing.batch_rows import BATCH_ROWS, BatchRows, Condition, EntryRange, Lookup, Unread
 from zkv.documents.store.writing.commit_room import CommitRoom
-from zkv.documents.store.writing.job_documents import Result, filter_beside_id, is_match
-from zkv.documents.store.writing.jobs import Job
+from zkv.documents.store.writing.pending_documents import Result, filter_beside_id, is_match
+from zkv.documents.store.writing.pending_writes import PendingWrite
 from zkv.documents.store.writing.row_operations import Change, change_of
 from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.documents.values import is_exact
@@ -36,39 +36,39 @@ class _Search(NamedTuple):
 
 
 class BatchDocuments:
-    """The documents for `jobs`, which are the given jobs up to the first one that needs a query of its own.
+    """The documents for `writes`, which are the given writes up to the first one that needs a query of its own.
 
-    Invariant: if the changes commit with `conditions`, each job has the outcome that it would have had alone at the
-    moment of that commit, after the jobs before it.
+    Invariant: if the changes commit with `conditions`, each write has the outcome that it would have had alone at the
+    moment of that commit, after the writes before it.
     """
 
-    def __init__(self, state: StoreState, collection: Collection, jobs: Sequence[Job]) -> None:
+    def __init__(self, state: StoreState, collection: Collection, writes: Sequence[PendingWrite]) -> None:
         self._state = state
         self._collection = collection
         self._is_capped = cap_of(collection) is not None
         self._rows = BatchRows(collection)
         self._room = CommitRoom(collection)
         self._conditions: list[Condition] = []
-        self._searches: dict[Job, _Search] = {}
+        self._searches: dict[PendingWrite, _Search] = {}
         places = 0
-        for job in jobs:
-            if places >= BATCH_ROWS or (search := _search_of(state, collection, job)) is None:
+        for write in writes:
+            if places >= BATCH_ROWS or (search := _search_of(state, collection, write)) is None:
                 break
-            self._searches[job] = search
+            self._searches[write] = search
             places += len(search.lookup.ids) + len(search.lookup.entries) + len(search.lookup.ranges)
-        self.jobs = list(self._searches)
+        self.writes = list(self._searches)
 
     def read(self) -> Steps[None]:
         """Read the index entries and the documents. Raises ChangedCollection."""
         count = yield from self._rows.read([search.lookup for search in self._searches.values()], self._state.run_all)
-        if self._state.reads is not None and any(job.shape is not None for job in self.jobs):
+        if self._state.reads is not None and any(write.shape is not None for write in self.writes):
             self._state.reads.documents += count
 
-    def run(self, job: Job) -> Result | None:
-        """Compute a job, or return None if it needs a later commit. Raises DocumentError or NewMultikey."""
+    def run(self, write: PendingWrite) -> Result | None:
+        """Compute a write, or return None if it needs a later commit. Raises DocumentError or NewMultikey."""
         conditions: list[Condition] = []
         try:
-            answer, change = run_in(self._searches[job].collation, self._run, job, conditions)
+            answer, change = run_in(self._searches[write].collation, self._run, write, conditions)
         except Unread:
             return None
         except DocumentError:
@@ -78,7 +78,7 @@ class BatchDocuments:
         return (answer, change) if self._takes(change, conditions) else None
 
     def apply(self, change: Change) -> None:
-        """Let the following jobs see a change."""
+        """Let the following writes see a change."""
         self._rows.apply(change)
 
     def conditions(self, changes: Sequence[Change]) -> list[Condition]:
@@ -91,32 +91,32 @@ class BatchDocuments:
             return []
         return _without(list(dict.fromkeys(self._conditions)), {change.key for change in changes})
 
-    def count_queries(self, jobs: Sequence[Job]) -> None:
-        """Add the searches of these ended jobs to the statistics of the command."""
-        for job in jobs:
-            if job.shape is not None and self._state.reads is not None:
-                search = self._searches[job]
+    def count_queries(self, writes: Sequence[PendingWrite]) -> None:
+        """Add the searches of these ended writes to the statistics of the command."""
+        for write in writes:
+            if write.shape is not None and self._state.reads is not None:
+                search = self._searches[write]
                 self._state.reads.add_query(self._collection, search.indexes, is_by_id=bool(search.lookup.ids))
 
-    def _run(self, job: Job, conditions: list[Condition]) -> Result:
-        rows, search = self._rows, self._searches[job]
+    def _run(self, write: PendingWrite, conditions: list[Condition]) -> Result:
+        rows, search = self._rows, self._searches[write]
         found = next((one for one in rows.candidates(search.lookup, conditions) if is_match(one, search.filter)), None)
         if found is not None:  # any match will do, so the other rows do not matter
             conditions[:] = rows.unchanged(rows.key_of(found.encoded_id))
-        effect = job.effect_on(self._state, found, search.filter)
+        effect = write.effect_on(self._state, found, search.filter)
         if (
-            job.shape is None
+            write.shape is None
             and found is None
             and effect.after is not None
-            and rows.has(key := rows.key_of(job.target))
+            and rows.has(key := rows.key_of(write.target))
         ):
             raise duplicate(self._collection, key, effect.after.document)
-        change = change_of(self._collection, effect, validates=job.validates)
+        change = change_of(self._collection, effect, validates=write.validates)
         if change is not None and change.departure is not None:
             raise Unread
         if change is not None and change.after is not None and any(map(rows.has, change.new_keys)):
             raise duplicate(self._collection, self._first_taken(change.new_keys, conditions), change.after.document)
-        return job.modification.answer(effect), change
+        return write.modification.answer(effect), change
 
     def _first_taken(self, keys: Sequence[bytes], conditions: list[Condition]) -> bytes:
         """Return the first key that is known to exist, on condition that those before it do not. Raises Unread."""
@@ -127,8 +127,8 @@ class BatchDocuments:
         return keys[place]
 
     def _takes(self, change: Change | None, conditions: list[Condition]) -> bool:
-        """Whether the commit can have a further job with this change. If so, it gets the job's conditions."""
-        if change is None and self._is_capped:  # an earlier job may evict the document
+        """Whether the commit can have a further write with this change. If so, it gets the write's conditions."""
+        if change is None and self._is_capped:  # an earlier write may evict the document
             return False
         if change is not None:
             if change.after is not None and len(change.after.content) > limits.ROW_BYTES:
@@ -144,13 +144,13 @@ def _without(conditions: list[Condition], keys: set[bytes]) -> list[Condition]:
     return [one for one in conditions if isinstance(one, CheckRange) or one.key not in keys]
 
 
-def _search_of(state: StoreState, collection: Collection, job: Job) -> _Search | None:
-    """Plan the search of a job, or return None if it needs a query of its own, which also reports what is invalid."""
+def _search_of(state: StoreState, collection: Collection, write: PendingWrite) -> _Search | None:
+    """Plan the search of a write, or return None if it needs a query of its own, which also reports what is invalid."""
     tick()
-    query = job.modification.query
+    query = write.modification.query
     try:
-        if job.shape is None:
-            by_id = Lookup([job.target], bucket=named_bucket(collection, query.filter))
+        if write.shape is None:
+            by_id = Lookup([write.target], bucket=named_bucket(collection, query.filter))
             return _Search(by_id, filter_beside_id(query)) if collection.collation is None else None
         if query.sort:
             return None

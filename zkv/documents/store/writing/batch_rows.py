@@ -18,7 +18,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.sources import ReadSize, read_by_ids
-from zkv.documents.store.writing.job_documents import stored_after
+from zkv.documents.store.writing.pending_documents import stored_after
 from zkv.documents.store.writing.row_operations import Change
 from zkv.documents.store.writing.unique_keys import owner_of
 

@@ -20,8 +20,7 @@ from zkv.documents.store.layout.exact_bson import Inexact, decode_exactly, witho
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer, OutdatedNumber, RetryableWrite, RetryId
 from zkv.documents.store.reading.query_execution import Matches, Query
-from zkv.documents.store.writing.job_queues import JobBatch
-from zkv.documents.store.writing.jobs import Job
+from zkv.documents.store.writing.pending_writes import PendingWrite
 from zkv.documents.store.writing.query_shapes import Shape
 from zkv.documents.store.writing.retries_after_drop import require_first_attempt
 from zkv.documents.store.writing.update_and_upsert_effects import (
@@ -33,6 +32,7 @@ from zkv.documents.store.writing.update_and_upsert_effects import (
 )
 from zkv.documents.store.writing.update_delete_many import modify_all
 from zkv.documents.store.writing.update_delete_one import modify
+from zkv.documents.store.writing.write_queues import WriteBatch
 from zkv.documents.text.search import with_search
 from zkv.documents.updates import compile_update
 
@@ -69,12 +69,12 @@ def run_statements(
     retry = RetryableWrite(state.sessions, retry_id) if retry_id is not None else None
     answers: list[tuple[int, Answer]] = []
     errors: Errors = {}
-    batch: JobBatch | None = None
+    batch: WriteBatch | None = None
     for place, given in enumerate(statements):
         try:
             if batch is None or not batch.left:
-                jobs = _jobs_of(state, parse, statements, place, retry) if place < len(statements) - 1 else []
-                batch = JobBatch(state, namespace, jobs, ordered=ordered) if len(jobs) > 1 else None
+                writes = _writes_of(state, parse, statements, place, retry) if place < len(statements) - 1 else []
+                batch = WriteBatch(state, namespace, writes, ordered=ordered) if len(writes) > 1 else None
             if batch is not None and state.reads is not None and batch.left[0].shape is None:
                 state.reads.add_id(namespace)
             answer = (yield from batch.next_answer()) if batch is not None else None
@@ -179,15 +179,15 @@ def _modify_many(
     return (yield from modify(state, namespace, modification, None, place))
 
 
-def _jobs_of(
+def _writes_of(
     state: StoreState, parse: Parse, statements: Sequence[Mapping[str, Any]], start: int, retry: RetryableWrite | None
-) -> list[Job]:
-    """Make jobs of up to BATCHED_STATEMENTS statements from `start` on.
+) -> list[PendingWrite]:
+    """Make writes of up to BATCHED_STATEMENTS statements from `start` on.
 
     The list ends before the first statement that is invalid or applies to all matches.
     """
     assert state.form is None, "a caller with a form sends single statements"
-    jobs: list[Job] = []
+    writes: list[PendingWrite] = []
     for place in range(start, min(len(statements), start + limits.BATCHED_STATEMENTS)):
         tick()
         try:
@@ -198,8 +198,8 @@ def _jobs_of(
             break
         encoded = modification.query.only_id
         shape = Shape() if encoded is None else None
-        jobs.append(Job(encoded or b"", modification, retry, place, state=state, shape=shape))
-    return jobs
+        writes.append(PendingWrite(encoded or b"", modification, retry, place, state=state, shape=shape))
+    return writes
 
 
 def find_and_modify(

@@ -7,12 +7,12 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer, RetryableWrite
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
 from zkv.documents.store.writing.commits import Interfered, Refused, commit_changes
-from zkv.documents.store.writing.job_documents import DocumentsById
-from zkv.documents.store.writing.job_queues import run_job
-from zkv.documents.store.writing.jobs import Job
+from zkv.documents.store.writing.pending_documents import DocumentsById
+from zkv.documents.store.writing.pending_writes import PendingWrite
 from zkv.documents.store.writing.query_shapes import shape_of
 from zkv.documents.store.writing.row_operations import NewMultikey
 from zkv.documents.store.writing.update_and_upsert_effects import Modification
+from zkv.documents.store.writing.write_queues import run_write
 from zkv.errors import NoSuchTable
 
 
@@ -34,35 +34,35 @@ def modify(
     if encoded is not None and not sorts_twins:
         if state.reads is not None:
             state.reads.add_id(namespace)
-        job = Job(encoded, modification, retry, statement, state=state)
-        if state.is_in_transaction and (answer := (yield from _try_alone(state, namespace, job))) is not None:
+        write = PendingWrite(encoded, modification, retry, statement, state=state)
+        if state.is_in_transaction and (answer := (yield from _try_alone(state, namespace, write))) is not None:
             return answer
-        if (answer := (yield from run_job(state, namespace, job))) is not None:
+        if (answer := (yield from run_write(state, namespace, write))) is not None:
             return answer
     shape = shape_of(state, modification.query)
-    job = Job(shape.name, modification, retry, statement, state=state, shape=shape)
-    answer = yield from run_job(state, namespace, job)
+    write = PendingWrite(shape.name, modification, retry, statement, state=state, shape=shape)
+    answer = yield from run_write(state, namespace, write)
     assert answer is not None
     return answer
 
 
-def _try_alone(state: StoreState, namespace: Namespace, job: Job) -> Steps[Answer | None]:
-    """Try a job by `_id` once, without a queue. Returns None if nothing was written and `run_job` must decide.
+def _try_alone(state: StoreState, namespace: Namespace, write: PendingWrite) -> Steps[Answer | None]:
+    """Try a write by `_id` once, without a queue. Returns None if nothing was written and `run_write` must decide.
 
     That usually suffices in a transaction, where no other caller shares the commit or interferes with it.
     """
-    assert job.retry is None, "a transaction stores only the outcome of its commit"
+    assert write.retry is None, "a transaction stores only the outcome of its commit"
     collection = yield from state.catalogue.find_to_write(namespace)
     if collection is None or collection.collation is not None:
         return None
     documents = DocumentsById(state, collection)
     try:
-        if not (is_cached := documents.take_cached([job])):
-            yield from documents.read(job)
+        if not (is_cached := documents.take_cached([write])):
+            yield from documents.read(write)
         try:
-            if (result := documents.run(job)) is None and not is_cached and not documents.needs_plan:
-                yield from documents.search(job)
-                result = documents.run(job)
+            if (result := documents.run(write)) is None and not is_cached and not documents.needs_plan:
+                yield from documents.search(write)
+                result = documents.run(write)
             answer, change = result or (None, None)
         except DocumentError:
             return None

@@ -74,7 +74,7 @@ _SOMETIMES: Final[dict[str, tuple[int, ...]]] = {
     _STORE + "MODIFY_PAGE_ROWS": (2, 3),
     _STORE + "WRITE_OPERATIONS": (20, 40),
     _STORE + "BATCHED_STATEMENTS": (1, 2),
-    _STORE + "QUEUE_JOBS": (2,),
+    _STORE + "QUEUE_WRITES": (2,),
     _STORE + "BUILD_CONFLICTS": (1,),
     _STORE + "BUILD_PAGE_ROWS": (1, 3),
     _STORE + "CELL_ROWS": (1, 3),

@@ -1,4 +1,4 @@
-"""An update or delete of one document, in a form that another caller can compute and commit: see `job_queues`."""
+"""An update or delete of one document, in a form that another caller can compute and commit: see `write_queues`."""
 
 from contextvars import copy_context
 from typing import Final
@@ -16,14 +16,14 @@ from zkv.documents.store.writing.shared_commits import Sharing
 from zkv.documents.store.writing.update_and_upsert_effects import Effect, Modification, effect_of
 from zkv.errors import ZkvError
 
-NEEDS_QUERY: Final[Answer] = {}  # the outcome of a job that its caller must run as a query of its own
+NEEDS_QUERY: Final[Answer] = {}  # the outcome of a write that its caller must run as a query of its own
 
 
-class Job:
+class PendingWrite:
     """An update or delete of one document. `target` is its encoded `_id`, or the name of the `shape` of its search.
 
-    `outcome` is None until the job has ended, and then its answer or its error. `is_taken` is true while the attempt
-    of an earlier job can write it. `meter` and the context `variables` are those of its own caller. `sharing` is only
+    `outcome` is None until the write has ended, and then its answer or its error. `is_taken` is true while the attempt
+    of an earlier write can write it. `meter` and the context `variables` are those of its own caller. `sharing` is only
     for a placement.
     """
 
@@ -63,7 +63,7 @@ class Job:
         self.validates = state.validates
         self.form = state.form
         self.tenancy = state.catalogue.tenancy
-        self.collection: Collection | None = None  # that of the attempt which has given the job its outcome
+        self.collection: Collection | None = None  # that of the attempt which has given the write its outcome
         self.meter = CURRENT.get()
         self.variables = copy_context()
         self.outcome: Answer | ZkvError | None = None
@@ -72,7 +72,7 @@ class Job:
 
     @property
     def names_one_id(self) -> bool:
-        """Whether the filter requires one `_id`. Such a job has a `shape` only after a NEEDS_QUERY."""
+        """Whether the filter requires one `_id`. Such a write has a `shape` only after a NEEDS_QUERY."""
         return self.shape is None or self.modification.query.only_id is not None
 
     def take(self) -> bool:
@@ -82,12 +82,12 @@ class Job:
             self.is_taken = False
         return self.is_taken
 
-    def may_see_otherwise(self, searcher: "Job") -> bool:
-        """Whether the search of that job has asked the model, which can answer otherwise with this job's variables."""
+    def may_see_otherwise(self, searcher: "PendingWrite") -> bool:
+        """Whether that write's search has asked the model, which can answer otherwise with this write's variables."""
         return searcher.meter.has_asked_model and not have_same_variables(self.variables, searcher.variables)
 
     def answer(self) -> Answer | None:
-        """Return the answer of the ended job, or raise its error. None means that the caller must run it as a query."""
+        """Return the answer of the ended write, or raise its error. After None, the caller must run it as a query."""
         if self.outcome is NEEDS_QUERY:
             return None
         if isinstance(self.outcome, ZkvError):
@@ -121,7 +121,7 @@ class Job:
             return error
 
     def effect_on(self, state: StoreState, found: Stored | None, matches: Filter) -> Effect:
-        """Compute what the job does to the document that its filter `matches` has found. Raises DocumentError."""
+        """Compute what the write does to the document that its filter `matches` has found. Raises DocumentError."""
         environment = state.environment()
         new_id = environment.new_object_id() if self.modification.is_upsert else None
         return effect_of(self.modification, found, matches, environment, new_id)

@@ -1,4 +1,4 @@
-"""The documents on which the jobs of one commit run in memory, each job after the changes of those before it."""
+"""The documents on which the writes of one commit run in memory, each write after the changes of those before it."""
 
 from bisect import insort_left
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import read_documents
 from zkv.documents.store.sources.text_searches import with_text_id
-from zkv.documents.store.writing.jobs import Job
+from zkv.documents.store.writing.pending_writes import PendingWrite
 from zkv.documents.store.writing.query_shapes import widest
 from zkv.documents.store.writing.row_operations import Change, change_of
 from zkv.documents.store.writing.unique_keys import duplicate
@@ -31,7 +31,7 @@ Result = tuple[Answer, Change | None]
 
 
 class DocumentsById:
-    """The documents of jobs that name an `_id`."""
+    """The documents of writes that name an `_id`."""
 
     __slots__ = ("_changes", "_collection", "_has_searched", "_others", "_reader", "_state", "_stored")
 
@@ -40,158 +40,163 @@ class DocumentsById:
         self._collection = collection
         self._stored: dict[bytes, Stored] = {}
         self._changes: dict[bytes, Change] = {}
-        self._reader: Job | None = None  # the job that has read
-        self._others: list[Stored] = []  # the documents whose `_id` is the wanted one only in that job's form
+        self._reader: PendingWrite | None = None  # the write that has read
+        self._others: list[Stored] = []  # the documents whose `_id` is the wanted one only in that write's form
         self._has_searched = False  # for all of them
 
-    def take_cached(self, jobs: Sequence[Job]) -> bool:
+    def take_cached(self, writes: Sequence[PendingWrite]) -> bool:
         """Take the documents from the cache, which can be old. Returns whether it had all of them."""
-        for job in jobs:
-            if job.target not in self._stored:
-                bucket = self._likely_bucket(job)
+        for write in writes:
+            if write.target not in self._stored:
+                bucket = self._likely_bucket(write)
                 if bucket is None:
                     return False
-                row = self._state.recent.take(document_key(self._collection, bucket, job.target))
+                row = self._state.recent.take(document_key(self._collection, bucket, write.target))
                 if row is None:
                     return False
-                self._stored[job.target] = Stored(bucket, job.target, row)
+                self._stored[write.target] = Stored(bucket, write.target, row)
         return True
 
-    def read(self, job: Job) -> Steps[None]:
-        """Read the document for jobs that all name the same `_id` as this one."""
+    def read(self, write: PendingWrite) -> Steps[None]:
+        """Read the document for writes that all name the same `_id` as this one."""
         bucket = None
         if self._collection.placement:
-            bucket = self._likely_bucket(job)
-            self._state.recent.take_bucket(self._collection.id, job.target)
-        guesses = None if bucket is None else {job.target: bucket}
-        opened, query = OpenCollection(self._collection), job.modification.query
+            bucket = self._likely_bucket(write)
+            self._state.recent.take_bucket(self._collection.id, write.target)
+        guesses = None if bucket is None else {write.target: bucket}
+        opened, query = OpenCollection(self._collection), write.modification.query
         may_be_text = self._collection.may_have_text_id
         others = encoded_other_ids(query.form, query.filter) if query.form and may_be_text else []
         at_once: list[bytes] = []
         if others:
-            key = document_key(self._collection, 0, job.target)  # a collection in one shard has only this bucket
+            key = document_key(self._collection, 0, write.target)  # a collection in one shard has only this bucket
             at_once = others if reads_other_ids_at_once(self._state, self._collection, key) else []
-        found = yield from read_documents(opened, [job.target, *at_once], guesses)
+        found = yield from read_documents(opened, [write.target, *at_once], guesses)
         if not found and others and not at_once:
             found = yield from read_documents(opened, others)
         self._stored = {one.encoded_id: one for one in found}
-        self._reader, self._others = job, [one for one in found if one.encoded_id != job.target]
+        self._reader, self._others = write, [one for one in found if one.encoded_id != write.target]
 
     @property
     def needs_plan(self) -> bool:
-        """Whether a job for which `run` has returned None after `read` needs a query in place of `search`."""
+        """Whether a write for which `run` has returned None after `read` needs a query in place of `search`."""
         form = self._reader.form if self._reader else None
         return form is not None and form.ids_need_plan
 
-    def search(self, job: Job) -> Steps[None]:
-        """Read the documents with any text for the `_id`, after `run` has returned None for the job that has read."""
-        assert job.form is not None
-        ids = [required_id(job.modification.query.filter)]
-        self._others = yield from with_text_id(job.form, self._collection, ids, self._state.run_all)
+    def search(self, write: PendingWrite) -> Steps[None]:
+        """Read the documents with any text for the `_id`, after `run` has returned None for the write that has read."""
+        assert write.form is not None
+        ids = [required_id(write.modification.query.filter)]
+        self._others = yield from with_text_id(write.form, self._collection, ids, self._state.run_all)
         self._has_searched = True
 
-    def run(self, job: Job) -> Result | None:
-        """Compute a job, or return None if it needs `search` or a later commit. Raises DocumentError or NewMultikey."""
-        collection, query, last = self._collection, job.modification.query, self._changes.get(job.target)
+    def run(self, write: PendingWrite) -> Result | None:
+        """Compute a write, or return None if it needs `search` or a later commit.
+
+        Raises DocumentError or NewMultikey.
+        """
+        collection, query, last = self._collection, write.modification.query, self._changes.get(write.target)
         if last is not None and last.before is None:  # each document must have a row to write or delete
             return None
-        stored = self._stored.get(job.target) if last is None else stored_after(last)
+        stored = self._stored.get(write.target) if last is None else stored_after(last)
         matches = filter_beside_id(query)
         found = stored if stored is not None and (matches is EVERYTHING or is_match(stored, matches)) else None
         if found is None and query.form is not None and query.form.ids_need_plan:
             return None
         if found is None and query.form is not None and query.form.reads_text_ids:
-            if not self._has_read_for(job) or (self._others and self._changes):
+            if not self._has_read_for(write) or (self._others and self._changes):
                 return None
             found = next((one for one in self._others if is_match(one, matches)), None)
             if found is None and not self._has_searched and collection.may_have_text_id:
                 return None
             stored = stored or next(iter(self._others), None)
-        effect = job.effect_on(self._state, found, matches)
+        effect = write.effect_on(self._state, found, matches)
         if found is None and stored is not None and effect.after is not None:
-            raise duplicate(collection, document_key(collection, stored.bucket, job.target), effect.after.document)
-        change = change_of(collection, effect, validates=job.validates)
-        return job.modification.answer(effect), change
+            raise duplicate(collection, document_key(collection, stored.bucket, write.target), effect.after.document)
+        change = change_of(collection, effect, validates=write.validates)
+        return write.modification.answer(effect), change
 
     def apply(self, change: Change) -> None:
-        """Let the following jobs see a change."""
+        """Let the following writes see a change."""
         self._changes[change.encoded_id] = change
 
-    def _has_read_for(self, job: Job) -> bool:
+    def _has_read_for(self, write: PendingWrite) -> bool:
         reader = self._reader
-        return reader is not None and job.form is reader.form and not job.may_see_otherwise(reader)
+        return reader is not None and write.form is reader.form and not write.may_see_otherwise(reader)
 
-    def _likely_bucket(self, job: Job) -> int | None:
+    def _likely_bucket(self, write: PendingWrite) -> int | None:
         collection = self._collection
         if not collection.placement:
-            return collection.bucket(job.target)
-        named = named_bucket(collection, job.modification.query.filter)
-        return named if named is not None else self._state.recent.bucket_of(collection.id, job.target)
+            return collection.bucket(write.target)
+        named = named_bucket(collection, write.modification.query.filter)
+        return named if named is not None else self._state.recent.bucket_of(collection.id, write.target)
 
 
 class FirstMatches:
-    """The first matches of a search that covers the queries of all its jobs. Raises DocumentError.
+    """The first matches of a search that covers the queries of all its writes. Raises DocumentError.
 
     Invariant: `_found` is sorted, and has every match that sorts before `_last`, or all matches if that is None.
     """
 
-    def __init__(self, state: StoreState, namespace: Namespace, collection: Collection, jobs: Sequence[Job]) -> None:
-        query = jobs[0].modification.query
-        shapes = [job.shape for job in jobs if job.shape is not None and job.shape.times]
+    def __init__(
+        self, state: StoreState, namespace: Namespace, collection: Collection, writes: Sequence[PendingWrite]
+    ) -> None:
+        query = writes[0].modification.query
+        shapes = [write.shape for write in writes if write.shape is not None and write.shape.times]
         self._is_widened = len(shapes) > 1
         query = widest(query, shapes) if self._is_widened else query
-        self._matches = matches_of(state, namespace, query._replace(limit=len(jobs)))
-        self._searcher = jobs[0]
+        self._matches = matches_of(state, namespace, query._replace(limit=len(writes)))
+        self._searcher = writes[0]
         self._state = state
         self._collection = collection
         self._found: list[Stored] = []
         self._last: Stored | None = None
-        self._change: Change | None = None  # the last one; `_found` lacks it until the next job runs
+        self._change: Change | None = None  # the last one; `_found` lacks it until the next write runs
 
-    def read(self, jobs: Sequence[Job]) -> Steps[None]:
-        """Read up to one match for each job, and at least one if there is any."""
+    def read(self, writes: Sequence[PendingWrite]) -> Steps[None]:
+        """Read up to one match for each write, and at least one if there is any."""
         while not self._found and not self._matches.is_finished:
-            self._found = list((yield from self._matches.next_page(len(jobs))))
-        if len(self._found) == len(jobs) or not self._matches.is_finished:
+            self._found = list((yield from self._matches.next_page(len(writes))))
+        if len(self._found) == len(writes) or not self._matches.is_finished:
             self._last = self._found[-1]
 
-    def run(self, job: Job) -> Result | None:
-        """Compute a job, or return None if it needs another search. Raises DocumentError or NewMultikey.
+    def run(self, write: PendingWrite) -> Result | None:
+        """Compute a write, or return None if it needs another search. Raises DocumentError or NewMultikey.
 
         After a change, a result counts only if it changes a match, because the commit checks no other document.
         """
         if self._change is None:
-            return self._run(job)
+            return self._run(write)
         if self._change.before is None:
             return None
         try:
-            self._found = self._found_after(self._change, self._query_of(job))
-            result = self._run(job)
+            self._found = self._found_after(self._change, self._query_of(write))
+            result = self._run(write)
         except DocumentError:
             return None
         change = result[1] if result is not None else None
         return result if change is not None and change.before is not None else None
 
     def apply(self, change: Change) -> None:
-        """Let the following jobs see a change."""
+        """Let the following writes see a change."""
         self._change = change
 
-    def _query_of(self, job: Job) -> Query:
-        return job.modification.query._replace(collation=self._matches.collation)
+    def _query_of(self, write: PendingWrite) -> Query:
+        return write.modification.query._replace(collation=self._matches.collation)
 
-    def _run(self, job: Job) -> Result | None:
+    def _run(self, write: PendingWrite) -> Result | None:
         collation = self._matches.collation
-        matches = self._query_of(job).compile_filter() if self._is_widened else self._matches.filter
-        is_foreign = job.may_see_otherwise(self._searcher)  # then neither a match nor a lack of matches is certain
-        if is_foreign and job.modification.query.sort and self._searcher.meter.has_model_values:
+        matches = self._query_of(write).compile_filter() if self._is_widened else self._matches.filter
+        is_foreign = write.may_see_otherwise(self._searcher)  # then neither a match nor a lack of matches is certain
+        if is_foreign and write.modification.query.sort and self._searcher.meter.has_model_values:
             return None  # nor is the order
         needs_test = self._is_widened or is_foreign
         found = next((one for one in each(self._found) if not needs_test or is_match(one, matches)), None)
         if found is None and (self._last is not None or is_foreign):
             return None
-        effect = run_in(collation, job.effect_on, self._state, found, matches)
-        change = change_of(self._collection, effect, validates=job.validates)
-        return run_in(collation, job.modification.answer, effect), change
+        effect = run_in(collation, write.effect_on, self._state, found, matches)
+        change = change_of(self._collection, effect, validates=write.validates)
+        return run_in(collation, write.modification.answer, effect), change
 
     def _found_after(self, change: Change, query: Query) -> list[Stored]:
         """Return the matches after a change. If its document still matches, it gets its new place in the order."""

@@ -19,7 +19,7 @@ from zkv.documents.store.catalogue.access_rights import NO_RIGHTS
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.reading.intercepted_requests import with_answers
 from zkv.documents.store.reading.query_execution import Query
-from zkv.documents.store.writing.jobs import Job
+from zkv.documents.store.writing.pending_writes import PendingWrite
 from zkv.documents.store.writing.query_shapes import shape_of
 from zkv.errors import AccessDeniedError, Timeout
 
@@ -152,7 +152,7 @@ def test_no_job_is_still_taken_when_another_thread_can_lead(monkeypatch: pytest.
         jobs.add(job)
         object.__setattr__(job, name, value)
 
-    monkeypatch.setattr(Job, "__setattr__", set_field)
+    monkeypatch.setattr(PendingWrite, "__setattr__", set_field)
     assert len(together(shop, [shop.client.find_and_modify(USERS, TAKE) for _ in range(4)])) == len(jobs) == 4
     assert taken == []
 

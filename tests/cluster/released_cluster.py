@@ -19,8 +19,9 @@ from tests.cluster.waits import wait_until
 from zkv.testing import Cluster
 from zkv.testing.cluster import coordinator_names
 
-RELEASES = {"0.5.0": "14ad43c0", "0.6.0": "ac9e15df", "0.7.0": "8f9f7bff"}  # those whose code the tests run
-LAST_RELEASE = RELEASES["0.7.0"]
+# The tests run the code of these releases.
+RELEASES = {"0.5.0": "14ad43c0", "0.6.0": "ac9e15df", "0.7.0": "8f9f7bff", "0.8.0": "5b7480b1"}
+LAST_RELEASE = RELEASES["0.8.0"]
 ROOT = Path(__file__).parents[2]
 COMPILED_RELEASES = ROOT / "build" / "releases"
 RUN_RELEASE = "import sys; sys.path.insert(0, sys.argv.pop(1)); from zkv.__main__ import main; main()"

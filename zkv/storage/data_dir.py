@@ -35,7 +35,7 @@ from zkv.storage.errors import REJOIN_ADVICE, CorruptionError, DiskFull
 from zkv.storage.open_engine import stored_kind
 from zkv.storage.segment_file import SUFFIX, add_room_for_end_marks
 
-FORMAT = 9
+FORMAT = 10
 SALVAGED_ROWS: Final = "rows.new"
 Migration = Callable[[Path], None]
 
@@ -59,7 +59,7 @@ def _to_format_8(path: Path) -> None:
 # Each migration is listed under its source format and upgrades the files by one format. `identity.json` is updated
 # after the migration returned. An interrupted migration therefore runs again, and its partial output must still be
 # readable as the old format: it only adds files, or zeros at the end of a segment.
-MIGRATIONS: Final[dict[int, Migration]] = dict.fromkeys(range(1, 7), _no_change) | {7: _to_format_8, 8: _no_change}
+MIGRATIONS: Final[dict[int, Migration]] = dict.fromkeys(range(1, FORMAT), _no_change) | {7: _to_format_8}
 _IDENTITY, _LOCK, _PID, _FAILED, _STARTS = "identity.json", "lock", "pid", "failed", "starts"
 _SPARE, _SPARE_BYTES = "spare", 4 * 1024 * 1024
 _IDENTITY_TMP = _IDENTITY + ".new"

@@ -11,7 +11,7 @@ Stored data is independent of this table: log entries, rows and backups of all e
 
 from typing import Final, NamedTuple
 
-OLDEST_PROTOCOL: Final = 8  # that `versions.is_compatible` accepts
+OLDEST_PROTOCOL: Final = 9  # that `versions.is_compatible` accepts
 
 
 class Feature(NamedTuple):

@@ -25,7 +25,8 @@ class Clients(NamedTuple):
 
 
 def command(cluster: Cluster, *words: str, stdin: str | None = None) -> str:
-    line = [sys.executable, "-m", "zkv", *words, "--address", cluster.address, "--keys", str(cluster.keys)]
+    keys = ["--keys", str(cluster.keys)] if cluster.keys else []
+    line = [sys.executable, "-m", "zkv", *words, "--address", cluster.address, *keys]
     done = subprocess.run(line, input=stdin, capture_output=True, text=True, timeout=300, check=False)
     assert done.returncode == 0, f"zkv {words[0]}: {done.stderr[-300:]}"
     return done.stdout

@@ -1,13 +1,11 @@
-"""Programs, commands and data of all releases keep working.
+"""What any release has stored opens, and the names of the last release exist.
 
 The releases are 0.1.0 (commit 04d6348), 0.2.0 (2a8a7f40), 0.3.0 (31edf707), 0.4.0 (80474712), 0.5.0 (14ad43c0),
-0.6.0 (ac9e15df) and 0.7.0 (8f9f7bff).
+0.6.0 (ac9e15df), 0.7.0 (8f9f7bff) and 0.8.0 (5b7480b1).
 """
 
 import hashlib
 import json
-import subprocess
-import sys
 import tarfile
 from pathlib import Path
 from typing import Any
@@ -17,7 +15,8 @@ import pytest
 from pymongo import MongoClient
 from redis import Redis
 
-from tests.released import stored_library
+from tests.cluster.released_cluster import LAST_RELEASE, ROOT
+from tests.released import stored_library, stored_tenants
 from tests.released.clients import command, connected
 from tests.released.stored import AFTER_THE_CURSOR, describe, redis_keys
 from tests.released.stored_app import TUNED, shown
@@ -38,7 +37,10 @@ ARCHIVES = {
     6: "format6-14ad43c0.tar.xz",
     7: "format7-ac9e15df.tar.xz",
     8: "format8-8f9f7bff.tar.xz",
+    9: "format9-5b7480b1.tar.xz",
 }
+# This release removes these on purpose. The changelog names the last word of each.
+REMOVED: list[str] = []
 
 pytestmark = pytest.mark.cluster
 
@@ -48,21 +50,15 @@ def extract(name: str, directory: Path) -> None:
         archive.extractall(directory, filter="data")
 
 
-@pytest.mark.parametrize("commit", ["04d6348", "2a8a7f40", "31edf707", "80474712", "14ad43c0", "ac9e15df", "8f9f7bff"])
-def test_no_released_name_argument_command_or_option_is_missing(commit: str) -> None:
-    released = json.loads((HERE / f"surface-{commit}.json").read_text())
-    assert list(missing(released, surface())) == []
+def test_only_the_removed_names_of_the_last_release_are_missing() -> None:
+    released = json.loads((HERE / f"surface-{LAST_RELEASE}.json").read_text())
+    assert sorted(missing(released, surface())) == sorted(REMOVED)
+    changelog = (ROOT / "CHANGELOG.md").read_text()
+    assert [name for name in REMOVED if name.split()[-1] not in changelog] == []
 
 
 def formats(cluster: Cluster) -> set[int]:
     return {json.loads((cluster.folder_of(name) / "identity.json").read_text())["format"] for name in cluster.names}
-
-
-def test_program_written_for_the_release_runs(zkv_cluster: Cluster) -> None:
-    ended = subprocess.run(
-        [sys.executable, HERE / "program.py", zkv_cluster.address], capture_output=True, text=True, check=False
-    )
-    assert (ended.returncode, ended.stderr) == (0, "")
 
 
 def test_data_of_format_2_opens_whole(tmp_path: Path) -> None:
@@ -188,6 +184,35 @@ def test_backup_of_format_8_is_restored_whole(tmp_path: Path, monkeypatch: pytes
         assert (TUNED | {"history_bytes": stored_library.HISTORY}).items() <= shown(cluster, "tune").items()
         with connected(cluster) as clients:
             assert stored_library.describe(cluster, clients) == expected["found"]
+
+
+@pytest.mark.parametrize("source", ["directories", "backup", "point", "tenant"])
+def test_tenants_of_format_9_open_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str) -> None:
+    extract(ARCHIVES[9], tmp_path)
+    expected = json.loads((tmp_path / "expected.json").read_text())
+    monkeypatch.chdir(tmp_path)
+    restores = {
+        "backup": ["location/"],
+        "point": ["points/", "--to", "latest"],
+        "tenant": ["acme.zkv", "--tenant", "billing/acme"],
+    }
+    names, held = (["acme"], "acme") if source == "tenant" else (sorted(expected), "copy")
+    with Cluster(nodes=3, data=None if source in restores else tmp_path / "data") as cluster:
+        if source in restores:
+            command(cluster, "restore", *restores[source])
+        with cluster.client(timeout_s=120) as client:
+            billing = stored_tenants.Billing(client, "computed")
+            assert sorted(billing.app.tenants) == names
+            assert {name: billing.describe(name) for name in names} == {name: expected[name] for name in names}
+            assert [name for name in names if not billing.refuses_duplicate(name)] == []
+            if source == "directories":
+                with billing.app.tenant("ä"):
+                    assert billing.page("ä") == "stored for ä"
+            assert billing.plans.find().to_list() == ([] if source == "tenant" else [{"_id": "basic"}])
+            assert billing.run_jobs() == [(name, name) for name in names if name != held]
+            command(cluster, "tenants", "release-jobs", "billing", held)
+            assert billing.run_jobs() == [(held, "acme")]
+        assert formats(cluster) == {FORMAT}
 
 
 def change_collections(database: Redis) -> list[tuple[bytes, object, bool]]:

@@ -27,7 +27,7 @@ def answer(cluster: FakeCluster, wanted: dict[str, int]) -> object:
 
 @pytest.fixture
 def new_setting(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(SETTINGS, "trial", Setting("trial", "the trial", 3, b"c_trial", PROTOCOL_VERSION, most=9))
+    monkeypatch.setitem(SETTINGS, "trial", Setting("trial", "the trial", 3, b"c_trial", most=9, since=PROTOCOL_VERSION))
 
 
 @pytest.mark.usefixtures("new_setting")

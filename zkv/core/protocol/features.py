@@ -1,17 +1,19 @@
-"""The table of features that depend on the versions of other processes, and the texts of their refusals.
+"""The table of features that some admitted peers lack, and the texts of their refusals.
 
-A process of this release works with peers of protocol 8 (release 0.7.0) to 10.
+Each branch for an older peer names a `Feature`. It has one of two forms:
 
-A comparison with OLDEST_PROTOCOL detects a process whose version is unknown (0), or that is refused. A refused process
-of protocol 7 can still get log entries from a leader of protocol 8. So entries that it cannot read wait until each
-version is known. Only such features of protocol 8 are listed.
+- A process uses something new only if the protocol of its peers is at least `since`.
+- A process still sends or accepts something old, because peers before `since` need it. If that takes no comparison,
+  a comment at the code names the feature, and the comment in this table says what to delete.
+
+A test fails once OLDEST_PROTOCOL reaches `since`. The feature and its branches are then deleted.
 
 Stored data is independent of this table: log entries, rows and backups of all earlier releases stay readable.
 """
 
 from typing import Final, NamedTuple
 
-OLDEST_PROTOCOL: Final = 9  # that `versions.is_compatible` accepts
+OLDEST_PROTOCOL: Final = 9  # This is the lowest version that `versions.is_compatible` accepts.
 
 
 class Feature(NamedTuple):
@@ -26,6 +28,10 @@ RESTORED_BLOCKS: Final = Feature(8, "a block of restored rows")
 COMMIT_TIMES: Final = Feature(8, "the times of commits")
 BACKUP_JOB_FAILURES: Final = Feature(9, "the record of a failed job of `zkv backup`")
 TENANTS: Final = Feature(9, "a tenant")
+
+# Clients before it send ReadGroup, GetWithTtl, ScanGroup, ReadChanges and SnapshotPage. Delete these as messages, with
+# IN_PIECES, `in_pieces` and KnowsHeaders.
+HEADER_READS: Final = Feature(10, "reads that always accept the header of a large value")
 
 
 def older_process(feature: Feature) -> str:

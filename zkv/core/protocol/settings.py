@@ -31,17 +31,18 @@ class Setting(NamedTuple):
     """One number that an operator can set for the whole cluster. A switch has a bool as its default.
 
     `text` names it in messages. `row` is its key in the coordinators' state; a new setting takes b"c_" and its name.
-    All processes must speak the protocol `since` before it can be set. With `allows_zero`, 0 is valid beside the range.
+    With `allows_zero`, 0 is valid beside the range. A new setting has its first protocol in `since`, and all processes
+    must speak that before it can be set. `since` is 0 if every admitted peer knows the setting.
     """
 
     name: str
     text: str
     default: int
     row: bytes
-    since: int
     least: int | Callable[[], int] = 0  # a function, for a limit that the simulator lowers
     most: int = 2**63 - 1
     allows_zero: bool = False
+    since: int = 0
 
     @property
     def is_switch(self) -> bool:
@@ -88,45 +89,37 @@ def _declare(setting: Setting) -> Setting:
 
 # Settings that share a row stand in the order of the fields of its message, which also has their defaults.
 _MAP, _SCRUB = ClusterSettings(), ScrubSettings()
-BALANCE: Final = _declare(Setting("balance", "balancing", _MAP.balance, MAP_ROW, 6))
-GRACE_MS: Final = _declare(Setting("grace_ms", "the grace period", _MAP.grace_ms, MAP_ROW, 6, most=limits.GRACE_MS_MAX))
+BALANCE: Final = _declare(Setting("balance", "balancing", _MAP.balance, MAP_ROW))
+GRACE_MS: Final = _declare(Setting("grace_ms", "the grace period", _MAP.grace_ms, MAP_ROW, most=limits.GRACE_MS_MAX))
 MOVES_PER_NODE: Final = _declare(
-    Setting("moves_per_node", "moves per node", _MAP.moves_per_node, MAP_ROW, 6, 1, limits.MOVES_PER_NODE_MAX)
+    Setting("moves_per_node", "moves per node", _MAP.moves_per_node, MAP_ROW, 1, limits.MOVES_PER_NODE_MAX)
 )
 SNAPSHOT_RATE: Final = _declare(
     Setting(
-        "bytes_per_s",
-        "the snapshot rate",
-        _MAP.bytes_per_s,
-        MAP_ROW,
-        6,
-        limits.SNAPSHOT_RATE_BYTES_MIN,
-        allows_zero=True,
+        "bytes_per_s", "the snapshot rate", _MAP.bytes_per_s, MAP_ROW, limits.SNAPSHOT_RATE_BYTES_MIN, allows_zero=True
     )
 )
 # A shard is split above SPLIT_BYTES, or after HOT_MS above SPLIT_REQUESTS a second. Neighbours up to MERGE_BYTES are
 # merged after they were idle for COLD_MS. A size or rate of 0 turns that kind of change off.
 SPLIT_BYTES: Final = _declare(
     Setting(
-        "split_bytes", "the split size", limits.SPLIT_BYTES, b"cb", 6, lambda: limits.SPLIT_BYTES_MIN, allows_zero=True
+        "split_bytes", "the split size", limits.SPLIT_BYTES, b"cb", lambda: limits.SPLIT_BYTES_MIN, allows_zero=True
     )
 )
-SPLIT_REQUESTS: Final = _declare(Setting("split_requests", "the rate of a hot shard", limits.SPLIT_REQUESTS, b"cq", 6))
-MERGE_BYTES: Final = _declare(
-    Setting("merge_bytes", "the maximum size of a merged shard", limits.MERGE_BYTES, b"ce", 6)
-)
-HOT_MS: Final = _declare(Setting("hot_ms", "the time before a split", limits.HOT_MS, b"cw", 6, most=3_600_000))
-COLD_MS: Final = _declare(Setting("cold_ms", "the time before a merge", limits.COLD_MS, b"cy", 6, most=30 * 86_400_000))
-GATHERS: Final = _declare(Setting("gathers", "the gathering of leaders", True, b"cl", 6))
-SCRUB_RATE: Final = _declare(Setting("scrub_bytes_per_s", "the rate of the scrub", _SCRUB.bytes_per_s, b"cx", 6))
-SCRUB_EVERY_S: Final = _declare(Setting("scrub_every_s", "the time between two scrubs", _SCRUB.every_s, b"cx", 6))
+SPLIT_REQUESTS: Final = _declare(Setting("split_requests", "the rate of a hot shard", limits.SPLIT_REQUESTS, b"cq"))
+MERGE_BYTES: Final = _declare(Setting("merge_bytes", "the maximum size of a merged shard", limits.MERGE_BYTES, b"ce"))
+HOT_MS: Final = _declare(Setting("hot_ms", "the time before a split", limits.HOT_MS, b"cw", most=3_600_000))
+COLD_MS: Final = _declare(Setting("cold_ms", "the time before a merge", limits.COLD_MS, b"cy", most=30 * 86_400_000))
+GATHERS: Final = _declare(Setting("gathers", "the gathering of leaders", True, b"cl"))
+SCRUB_RATE: Final = _declare(Setting("scrub_bytes_per_s", "the rate of the scrub", _SCRUB.bytes_per_s, b"cx"))
+SCRUB_EVERY_S: Final = _declare(Setting("scrub_every_s", "the time between two scrubs", _SCRUB.every_s, b"cx"))
 ELECTION_MS: Final = _declare(
     Setting(
-        "election_ms", "the election timeout", limits.ELECTION_MS_MIN, b"ch", 6, limits.ELECTION_MS_MIN, ELECTION_MS_MAX
+        "election_ms", "the election timeout", limits.ELECTION_MS_MIN, b"ch", limits.ELECTION_MS_MIN, ELECTION_MS_MAX
     )
 )
 HISTORY_BYTES: Final = _declare(
-    Setting("history_bytes", "the size of the history", limits.KEPT_CHANGES_BYTES, b"c_history_bytes", 8, 2**24, 2**34)
+    Setting("history_bytes", "the size of the history", limits.KEPT_CHANGES_BYTES, b"c_history_bytes", 2**24, 2**34)
 )
 
 # The highest ELECTION_MS so far. It is stored like a setting, but only the coordinator sets it (rule 78).

@@ -84,7 +84,7 @@ class Selection(NamedTuple):
         return {
             place: structs.replace(table, name=self.new_name or table.name)
             for place, table in enumerate(header.tables)
-            if table.name in self.tables or (self.is_all and not staged(table.name))  # release 0.4.0 saves those too
+            if table.name in self.tables or (self.is_all and not staged(table.name))  # an old backup can have some
         }
 
     def quotas_of(self, header: Header) -> list[Quota]:

@@ -16,5 +16,5 @@ class Message(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
 class Report(Message, frozen=True, forbid_unknown_fields=False, gc=False):
     """What a node says about its own state, or the reply to that. A receiver ignores further fields at the end.
 
-    Receivers before protocol 7 refuse them. A new field on which safety rests still needs a check of versions.
+    A new field on which safety rests still needs a check of versions.
     """

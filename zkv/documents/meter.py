@@ -48,7 +48,7 @@ class Meter:
     has_reservation = False  # a commit of another caller would wait for the keys of the present attempt
     can_block = False  # the operation has its own thread, which `block` stops
     has_asked_model = False  # users' code has decided what a filter or sort sees of a document
-    has_model_values = False  # and it has seen more than the constant defaults of missing fields
+    has_model_values = False  # a model gave a filter or sort a value other than a missing field's constant default
     is_evaluating = False
     used = 0  # bytes, by the evaluation in progress
     grown = 0  # bytes that the operation has added to the count of the process

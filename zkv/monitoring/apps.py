@@ -1,7 +1,7 @@
 """Finds the apps that have jobs or cached results. The cluster keeps no list of them.
 
 The search reads one row, and then jumps to the next key with which an app can begin. So it needs about one read for
-each app, database and shard, whatever they store, and one for each collection from before release 0.6.0.
+each app, database and shard, whatever they store, and one for each old collection with a random id.
 """
 
 from bisect import bisect_right

@@ -47,7 +47,7 @@ class Replay:
     def apply_after_checkpoint(self, batch: LogBatch) -> None:
         """Like `apply`, for the batch that directly follows a checkpoint.
 
-        Releases up to 0.5.0 wrote a batch there that the checkpoint included already. To apply it again changes
+        An old log can have a batch there that the checkpoint included already. To apply it again changes
         nothing, unless a later leader has shortened a log within it. The replaced entries can then begin beyond the
         end of the checkpoint, and are left out. Any other gap is still an error.
 

@@ -1,7 +1,7 @@
 """Corrects a flipped bit in those parts of an SST file on which the rows of other blocks depend.
 
 A block of only users' rows is never corrected. With 16 KiB and a checksum of 32 bits, larger damage passes for one bit
-once in 30,000 cases. RocksDB's table/format.cc defines the footer and the checksums of format 6.
+once in 30,000 cases. RocksDB's table/format.cc defines the footer and the checksums of its `format_version` 6.
 """
 
 import logging

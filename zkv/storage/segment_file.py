@@ -19,7 +19,7 @@ def segment_path(directory: Path, number: int) -> Path:
 
 
 def add_room_for_end_marks(disk: Disk, directory: Path) -> None:
-    """Lengthen each segment by zeros. Before data format 8, a record could end at the last byte of its file."""
+    """Lengthen each segment by zeros. Without an end mark, a record can end at the last byte of its file."""
     for path in disk.files(directory, SUFFIX):
         file = disk.open(path)
         try:

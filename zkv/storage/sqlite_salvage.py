@@ -1,8 +1,8 @@
 """Reads all rows that a damaged SQLite file still has for certain.
 
 A row is lost if its checksum is wrong, or if the two tables differ in it. It lay between its sound neighbours. If its
-key is out of order, the keys up to it are lost too, because it may have misled their writes in a release before 0.5.0.
-If the structure of a tree is damaged, all keys count as lost.
+key is out of order, the keys up to it are lost too, because it may have misled writes from before the file had
+checksums. If the structure of a tree is damaged, all keys count as lost.
 """
 
 import sqlite3

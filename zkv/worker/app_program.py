@@ -197,7 +197,7 @@ class _TaskAttempt(Attempt):
             call.args,
             call.kwargs,
             record.ready_ms or 0,
-            None if self._job.data else tick_in(record.nonce) or record.ready_ms,  # release 0.6.0 stores no tick
+            None if self._job.data else tick_in(record.nonce) or record.ready_ms,  # an old nonce has no tick
             record.tenant or None,
         )
         RUNNING.set(job)

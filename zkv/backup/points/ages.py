@@ -1,7 +1,7 @@
 """How much of its TTL a row has used between the point that saved it and a later point (rule 70).
 
 A TTL passes by the clock of its shard, which stands still in an outage (rule 34). So the age of a row is the difference
-between the clocks at both points. Release 0.3.0 neither reports nor saves these clocks; there the age is an estimate.
+between the clocks at both points. For a point without these clocks, the age is an estimate.
 """
 
 from bisect import bisect_right

@@ -19,7 +19,7 @@ from zkv.errors import InvalidRequest
 from zkv.ids import TableId
 
 MAGIC: Final = b"zkv point 2\n"
-_MAGIC_1: Final = b"zkv point 1\n"  # of release 0.3.0, whose positions have no clocks
+_MAGIC_1: Final = b"zkv point 1\n"  # begins a point whose positions have no clocks
 _FIELD_BYTES: Final = 4
 _POINT_BYTES_MAX: Final = 64 * 1024 * 1024
 

@@ -23,7 +23,11 @@ class _Handle(Protocol):
 
 
 class CollectionModels:
-    """The models of one collection. Each counts for good, so no result depends on when a handle is collected."""
+    """The models that have been declared for one collection.
+
+    A model stays here after the last collection object with it is gone. Otherwise the results of queries would depend
+    on when Python's garbage collector runs.
+    """
 
     def __init__(self) -> None:
         self._declared: dict[Any, DeclaredModel] = {}

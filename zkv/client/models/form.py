@@ -414,7 +414,11 @@ class _FormFilter:
         return filter.position(seen)
 
     def _in_form(self, document: Any) -> tuple[Filter, Document]:
-        """Return the filter for a document in another form, and what that filter tests."""
+        """Prepare the test of a document that is not stored as the model would write it.
+
+        Return the filter to use, and the document to give it: the one that the model reads, with the stored one
+        attached if an operator tests stored values.
+        """
         lens, names = self._lens, frozenset[str]()
         shown = lens.shown(document)
         if self._tested_for_none:

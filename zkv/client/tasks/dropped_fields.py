@@ -63,7 +63,7 @@ class DroppedFields:
     def first(self, data: bytes, value: object, description: bytes) -> str | None:
         """Return the name of a field that was dropped when `data` was decoded to `value`, or None.
 
-        `description` is that of the producer. The jobs of release 0.7.0 have none.
+        `description` is that of the producer. It is empty for a job that was stored without one.
         """
         if self._has_iterators:  # encoding consumes them
             value = self._codec.decode(b"", data)

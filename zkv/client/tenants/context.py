@@ -126,7 +126,11 @@ def _all_current() -> set[Tenant]:
 
 
 class _Entry:
-    """One run of a block. `generator` is the frame whose yields suspend it. `inside`: `_running` at its start."""
+    """One run of a `with` block that sets the tenant of an app.
+
+    If the block is in a generator, `generator` is that frame, and each of its yields suspends the block. `inside` has
+    the blocks of the generators that were running when this block began. This block takes precedence over them.
+    """
 
     __slots__ = ("_token", "app", "generator", "has_ended", "inside", "is_stranded", "process", "tenant")
 

@@ -62,7 +62,7 @@ def without_secrets(policy: AccessPolicy) -> AccessPolicy:
 
 
 def without_rates(policy: AccessPolicy) -> AccessPolicy:
-    """Return the policy without the rate limits, as a node of release 0.5.0 has stored it."""
+    """Return the policy without the rate limits. A node's stored copy can lack them."""
     return replace(policy, users=tuple([changed_user(user, rate=NO_LIMIT) for user in policy.users]))
 
 

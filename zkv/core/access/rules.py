@@ -61,10 +61,10 @@ class Role(Message, frozen=True, gc=False):
 
 
 class TwoPasswords(Message, frozen=True, gc=False, array_like=False):
-    """The verifiers of a user during a change of its password. Protocol version 4.
+    """The verifiers of a user during a change of its password.
 
     Both have the same salt and iterations, because SCRAM sends these before it knows the client's password.
-    It is encoded as a map, so that a user with one password keeps the encoding of protocol 3.
+    It is encoded as a map, so that a decoder can tell it from a single Verifier, which is an array.
     """
 
     old: Verifier
@@ -102,9 +102,9 @@ class User(Message, frozen=True, gc=False):
 
 @dataclass(frozen=True)
 class LimitedUser:
-    """A user with a rate limit. Protocol version 7.
+    """A user with a rate limit.
 
-    It is encoded as a map, so that the other users keep the encoding of protocol 6.
+    It is encoded as a map, so that a decoder can tell it from a user without a limit, which is an array.
     """
 
     name: UserName

@@ -14,7 +14,7 @@ partition gives the same keys with the partition's digits.
 
 The digits only place rows. Two names can have the same digits, so they never show to whom a row belongs.
 
-Each key has a "/", and no letter follows the first one. Release 0.5.0 would take such a row for one of a collection.
+Each key has a "/", and no letter follows the first one. That tells these rows from those of a collection.
 """
 
 import re

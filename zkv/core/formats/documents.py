@@ -13,7 +13,9 @@ RESTORE_MARK: Final = b"catalogue/e"  # exists while a restore writes collection
 # This row never exists. Its read shows whether the user has the whole table, and a refusal is not audited.
 RIGHTS_PROBE: Final = b"catalogue/"
 _ID: Final = re.compile(ID_PATTERN)
-_DATA: Final = re.compile(ID_PATTERN + rb"[0-9a-f]?/(?:[diu]|o(?!\xff{3}))")  # not the pieces of sessions
+# Users' data: documents (d), index entries (i, u) and pieces of large documents (o). A piece whose name begins with
+# three bytes 0xff belongs to a session's row, and is bookkeeping.
+_DATA: Final = re.compile(ID_PATTERN + rb"[0-9a-f]?/(?:[diu]|o(?!\xff{3}))")
 _SESSION: Final = re.compile(ID_PATTERN + rb"!?[0-9a-f]?/s")
 
 _NAME: Final = re.compile(rb"catalogue/n|%b[n%b]" % (tenants.CATALOGUE_PATTERN, tenants.TENANT_ROW))

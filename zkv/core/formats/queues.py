@@ -10,8 +10,8 @@ below `ready/`, `timed/`, `held/` or `dead/`. One atomic batch moves a record, a
     held/ID/lease    a row with a TTL; only its version finishes the job
     ready/VERSION    a job that can be claimed, in the order of the shard's versions
     timed/TIME ID    a delayed job, in the order of the times at which they are due
-    version          release 0.5.0 and earlier write it to get the key of a job in a transaction
-    waiter/NUMBER    the place of an idle worker of release 0.4.0 or earlier; `waiters` counts them
+    version          no longer written; a stored one means nothing
+    waiter/NUMBER    no longer written: the place of an idle worker, whose line is now that of `waiters`
 
 Only leases, places and the clock have a TTL.
 

@@ -53,7 +53,7 @@ CRON: Final = b"cron/"
 WAKEUP: Final = b"wakeup/"
 VALUE: Final = b"value/"
 WHEN: Final = b"when/"
-LAST_DEAD: Final = WHEN + b"dead/"  # below WHEN, so that a node of release 0.6.0 accepts it in a full table
+LAST_DEAD: Final = WHEN + b"dead/"
 DATES: Final = WHEN + b"at/"
 ORDER: Final = WHEN + b"order"
 RELEASED: Final = WHEN + b"released"
@@ -66,7 +66,8 @@ BOOKKEEPING: Final = (CANCEL, CANCELLED, COUNT, CRON, CRON_JOB, WAKEUP, WHEN, WI
 TAG_DIGITS: Final = 8
 DIGEST_BYTES: Final = 12
 _UNIQUE_DIGITS: Final = 20  # at the beginning of an ID
-SUBQUEUE_DIGITS: Final = TAG_DIGITS + 2 * DIGEST_BYTES  # without a TENANT; an ID has as many
+# The length of a SUBQUEUE, and also of an ID. For a tenant's job, the tenant's ID comes before these digits.
+SUBQUEUE_DIGITS: Final = TAG_DIGITS + 2 * DIGEST_BYTES
 PER_TENANT: Final = " (per tenant)"
 NONCE_BYTES: Final = 8
 EXEMPT_ID: Final = "00000000"  # begins the ID of the one job that a schedule adds to a full table
@@ -107,7 +108,7 @@ class Worker(msgspec.Struct, frozen=True, array_like=True):
     started_ms: int
     schedules: list[str]
     tags: bytes | None = None
-    obeys_pause: bool = False  # release 0.7.0 pauses no queue beside a worker without it
+    obeys_pause: bool = False  # workers store True, and nothing reads it
     limits: str = ""  # a digest of the names of its tasks without limits
 
     def may_have(self, tag: str) -> bool:
@@ -190,7 +191,7 @@ def dated(date_ms: int, version: int, place: bytes, job: str) -> bytes:
 
 
 def tick_nonce(tick_ms: int) -> bytes:
-    """The NONCE of a tick's job. It has the time, because release 0.6.0 would drop a further field of the record."""
+    """The NONCE of a tick's job. It has the time of the tick, for which the record has no field."""
     return _TICK_MARK + (tick_ms // 1_000).to_bytes(NONCE_BYTES - len(_TICK_MARK))
 
 

@@ -57,7 +57,7 @@ class PolicyRequest(Message, tag=99, frozen=True, gc=False):
 
 
 class RatesPolicyRequest(PolicyRequest, tag=213, frozen=True, gc=False):
-    """A client's PolicyRequest. A coordinator of protocol 7 includes the rate limits only after this tag."""
+    """A client's PolicyRequest. The answer includes the rate limits."""
 
 
 class PolicyAnswer(Message, tag=100, frozen=True, gc=False):

@@ -1,4 +1,4 @@
-"""What followers and leaders tell each other about lagging members. All are hints that may be lost. Protocol 6."""
+"""What followers and leaders tell each other about lagging members. All are hints that may be lost."""
 
 from zkv.core.message import Message, Report
 from zkv.ids import ReplicaId

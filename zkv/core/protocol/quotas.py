@@ -141,7 +141,7 @@ class UseReply(Report, tag=144, frozen=True, gc=False):
 
 
 class UpgradedUseReply(UseReply, tag=146, frozen=True, gc=False):
-    """The UseReply with sums. A node of protocol 6 counts the pages of Redis keys correctly only after this tag."""
+    """The reply to a report without ages. It has the fields of UseReply under another tag."""
 
 
 class WeightedUseReply(UpgradedUseReply, tag=148, frozen=True, gc=False):

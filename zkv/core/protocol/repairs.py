@@ -1,4 +1,4 @@
-"""The messages between a damaged replica and the other members of its shard (rule 77). Protocol 6."""
+"""The messages between a damaged replica and the other members of its shard (rule 77)."""
 
 from zkv.core.message import Message
 from zkv.core.raft.messages import AppendRequest

@@ -21,7 +21,7 @@ class EntryKind(IntEnum):
     FREEZE = 5  # PrepareMerge or RollbackMerge, in the source of a merge, see `core.shard.merge`
     ABSORB = 6  # BeginMerge or MergeChunk, in the target
     MERGE = 7  # FinishMerge, in the target
-    ADVANCE_CLOCK = 8  # AdvanceClock: move the shard clock, as protocol 3 does it, see `core.shard.expiry`
+    ADVANCE_CLOCK = 8  # AdvanceClock: move the shard clock; only in old logs, see `core.shard.expiry`
     RESOLVE = 9  # ResolveTransactions: end prepared writes, see `core.shard.transactions.records`
     CHANGE_RETENTION = 10  # SetChangeRetention: keep or drop past changes, see `core.shard.changefeed`
     EXPIRE = 11  # Expire: move the shard clock and delete expired rows, see `core.shard.expiry`

@@ -291,7 +291,7 @@ EFFECT_NONE, EFFECT_DONE, EFFECT_UNKNOWN = 0, 1, 2
 # The detail of OVERLOADED for a read that finds no room among the waiting reads
 REPLY_LIMIT: Final = "the reply limit for this client is reached; retry"
 WRITE_QUEUE_FULL: Final = "the write queue of the shard leader is full"  # another detail of OVERLOADED
-# The start of the detail of DISK_FULL for a full table. Clients of protocol 3 cannot decode another reason.
+# The start of the detail of DISK_FULL for a full table, which has no Reason of its own.
 ABOVE_QUOTA: Final = "the table is above its quota"
 
 

@@ -14,7 +14,7 @@ from zkv.core.shard.commands import Count
 from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, VERSION_BYTES
 from zkv.core.shard.row_writes import ReadRow
 
-# The host and the process. Since protocol 4, a random text and the user of an HTTP lock follow.
+# The host and the process. A random text and the user of an HTTP lock can follow.
 _LOCK_OWNER: Final = re.compile(rb"[^:\s]{0,255}:\d{1,7}(?:\Z|:[0-9a-f]{16})")
 
 
@@ -47,7 +47,7 @@ def named_rows(payload: bytes, range_version: int) -> tuple[tuple[bytes, int], .
 def is_lock_owner(value: bytes) -> bool:
     """Whether the value looks like the owner of a lock: `host:pid`, and perhaps a random text after it.
 
-    Protocol 3 has no mark for locks, in its clients or in its replicas.
+    Old rows and log entries have no mark for locks, so only the value shows them.
     """
     return _LOCK_OWNER.match(value) is not None
 

@@ -37,7 +37,7 @@ class KeyCounts(NamedTuple):
 
 
 def encode_counts(counts: KeyCounts) -> bytes:
-    """Encode the counts without `evicted`, which clients of protocol 5 would reject."""
+    """Encode the counts without `evicted`, which the reply has as the version of its row."""
     return msgspec.msgpack.encode(counts[:5])
 
 

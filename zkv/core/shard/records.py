@@ -146,7 +146,7 @@ def marked(record: ReplicaRecord, unknown: Unknown, *, lost_only_rows: bool = Fa
 
 
 def unknown_of(record: ReplicaRecord) -> Unknown:
-    """Return what a replica does not know. A mark without details, as of data format 6, means the worst."""
+    """Return what a replica does not know. A mark without details means the worst."""
     if record.damage is None:
         return Unknown()
     lacks_more = not record.lost_only_rows

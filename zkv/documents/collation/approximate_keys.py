@@ -1,4 +1,4 @@
-"""Computes the keys that releases 0.2.0 and 0.3.0 stored in indexes with a built-in collation.
+"""Computes the keys of an approximate index: one with a built-in collation that records no version of the table.
 
 Some different words have equal keys here, so queries never compare by them. Writes still maintain such an index until
 it is rebuilt, so no rule in this module may change.
@@ -52,7 +52,7 @@ PIECE_CHARACTERS = 16 * 1024  # of a long text, between two ticks
 
 
 def approximate_key(text: str, collation: Collation) -> str:
-    """Return the collation key that releases 0.2.0 and 0.3.0 stored for this string in an index."""
+    """Return the collation key of this string in an approximate index."""
     accents = ""
     if not text.isascii():
         text, accents = _apart(composed(text), is_spanish=collation.order == "es")

@@ -110,7 +110,7 @@ def stored_collation(document: Mapping[str, Any]) -> Collation:
 
 
 def approximate_collation(document: Mapping[str, Any]) -> Collation:
-    """Return the Collation with which releases 0.2.0 and 0.3.0 computed index keys for these stored options."""
+    """Return the Collation that gives the keys of an approximate index with these stored options."""
     order = "es" if document["locale"].partition("_")[0] == "es" else ROOT
     return Collation(int(document["strength"]), bool(document["numericOrdering"]), order, is_approximate=True)
 

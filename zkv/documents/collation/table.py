@@ -12,7 +12,7 @@ from importlib import resources
 from typing import Final, NamedTuple
 
 FILE: Final = "table.json.gz"
-# Indexes record this. It is the date of CLDR 41: release 0.3.0 would take a small number for an older version of ICU.
+# Indexes record this. The number is the date of CLDR 41.
 VERSION: Final = "the collation table 2022.4"
 SEPARATOR: Final = "\1"  # between the levels; less than all weights
 COMMON: Final = "\2"  # the least secondary and tertiary weight

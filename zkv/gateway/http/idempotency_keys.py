@@ -33,7 +33,7 @@ class Result(msgspec.Struct):
 class Stored(msgspec.Struct):
     """The stored response to a request with an Idempotency-Key, and the fingerprint of that request.
 
-    `user` is "" if the request had no login, or if release 0.2.0 stored it. Any user can then repeat the request.
+    `user` is "" if the request had no login, or if the row names no user. Any user can then repeat the request.
     """
 
     fingerprint: bytes
@@ -92,7 +92,7 @@ async def earlier_response(call: Call, client: AsyncClient, txn: AsyncTransactio
 
     Raises KeyReused if the earlier request was a different one. The table of responses is created if it is missing.
 
-    The first user of an Idempotency-Key gets the row of that name, where gateways of release 0.2.0 look. Each further
+    The first user of an Idempotency-Key gets the row of that name. Each further
     user gets a separate row. Its key contains a line end, so it differs from every Idempotency-Key.
     """
     user = call.user

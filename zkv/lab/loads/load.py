@@ -43,7 +43,7 @@ class Scale:
     `split_bytes`; 0 keeps the cluster's size.
 
     `may_restore` is true if no other load uses the table `documents`, and `may_flush_all` if no other load uses Redis.
-    With `has_approximate_indexes`, collated indexes begin in the form of release 0.3.0.
+    With `has_approximate_indexes`, collated indexes begin with approximate keys, which gateways must replace.
     """
 
     pause_s: float

@@ -27,7 +27,7 @@ def _filters(word: str) -> list[Document]:
 
 
 def _make_approximate() -> Steps[None]:
-    """Give the collated indexes of the empty collection the form of release 0.3.0, so that gateways rebuild them."""
+    """Make the collated indexes of the empty collection approximate, so that gateways rebuild them."""
     catalogue = Catalogue(environment, ALL_RIGHTS)
     notes = yield from catalogue.current(Namespace(DATABASE, "notes"))
     assert notes is not None

@@ -51,8 +51,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
     `attempts` counts its claims so far, except those that an interrupt has ended, which `interrupts` counts.
 
     The `note` of a dead letter is its error. That of any other job is the time of day from which it is ready, in
-    decimal milliseconds, or empty if release 0.4.0 or earlier wrote it. Only statistics use that time. It has no field
-    of its own, because a node of release 0.5.0 with a full table recognizes a record by its at most four fields.
+    decimal milliseconds, or empty in a record without a time. Only statistics use that time.
 
     Only dead letters and the jobs of tasks have the further fields; see `formats.tasks`.
     """

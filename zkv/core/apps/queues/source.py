@@ -102,7 +102,7 @@ class Source(ABC, Generic[J]):
         yield from ()
 
     def look_again(self) -> None:
-        """Let the next exchanges read the queue."""
+        """Forget that the queue had no job, so that the worker reads it again without waiting for a change."""
         self.is_drained = False
 
     def close(self) -> Steps[None]:

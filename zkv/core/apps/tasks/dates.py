@@ -1,8 +1,8 @@
 """Jobs that are due at a time of day in the cluster (rule 90).
 
-The record of a dated job waits among the delayed ones, at an estimate of its date by the queue's clock. Release 0.6.0
-runs, counts and cancels it there. That clock stands still while the cluster is stopped, so present workers go only by
-the *index of dates*, which has one row for each such record.
+The record of a dated job waits among the delayed ones, at an estimate of its date by the queue's clock. That clock
+stands still while the cluster is stopped, so workers go only by the *index of dates*, which has one row for each such
+record.
 """
 
 from collections.abc import Sequence
@@ -143,7 +143,7 @@ class DueTasks(DueJobs):
         keys = [rows.timed.start + value for _, _, value in due]
         moves: list[AtomicOperation] = [Delete(key, version) for key, version, _ in due]
         for key, (value, version) in zip(keys, (yield from read_rows(rows.table, keys)), strict=True):
-            if value is not None:  # release 0.6.0 leaves the index row when it moves or cancels a job
+            if value is not None:  # a stored index row can have outlasted its job
                 moves += [Delete(key, version), *rows.after_delay((key, version, value))]
         if moves:
             yield rows.batch(*moves)

@@ -50,8 +50,9 @@ def owner_of(key: bytes) -> str:
 def delete_jobs(partition: str, tenant_id: str) -> Steps[int]:
     """Delete the queue rows of a dropped tenant in batches, and return their number. It can be repeated.
 
-    A worker can still move a record, but claims none again. So no record is left after a pass that finds none in the
-    order in which a job passes the sections. Without its record, a running job can store no ending.
+    Workers claim no further job of the tenant, but can still move a job's record, as from `held/` to `timed/`. Each
+    pass therefore reads the sections in the order in which records move, so that a moving record cannot escape it. The
+    passes end when one finds no record. A running job whose record is gone can store no ending.
     """
     deleted = 0
     for rows in (yield from _queues_in(partition)):

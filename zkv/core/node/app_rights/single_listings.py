@@ -45,7 +45,7 @@ class SingleListings:
         released = {self._id_at(one.key, one.version) for one in names}
         puts = _puts(operations)
         dropped = {key.removeprefix(DROPPED) for key, _ in puts if key.startswith(DROPPED)}
-        if dropped and not names:  # as release 0.5.0 sends it, which would repeat a failed drop forever
+        if dropped and not names:  # only the version of a name proves which collection is dropped
             raise Forbidden("drop a collection without the version of its name")
         failing = {key for key, value in puts if not self._admit(key, value, released, dropped)}
         return tuple([_failing(one) if type(one) in WITH_VALUE and one.key in failing else one for one in operations])

@@ -58,7 +58,7 @@ def mark_damage(rows: KvReader, lost: Sequence[KeyRange], logs: Mapping[ReplicaI
 
 
 def missing_copies(rows: KvReader) -> WriteBatch:
-    """Return the changes that give each record both its copies again. Data format 6 has only the first."""
+    """Return the changes that give each record both its copies again. Old data has only the first."""
     first, second = _copies(rows, b""), _copies(rows, records.SECOND_COPY)
     changes: WriteBatch = {key: value for key, value in second.items() if key not in first}
     changes.update({records.SECOND_COPY + key: value for key, value in first.items() if key not in second})

@@ -26,7 +26,7 @@ _TOGETHER_BYTES: Final = 2
 _DELETED: Final = b"\0"
 _STORED: Final = b"\1"
 _LARGE: Final = b"\2"  # a header follows
-_KIND_BITS: Final = 3  # in the byte of these kinds. Protocol 3 knows no other bits.
+_KIND_BITS: Final = 3  # the bits that have one of these kinds; the flags below share their byte
 _EXPIRES: Final = 4  # an expiry time follows that byte
 _ONLY_TTL: Final = 8
 _CAUSE_SHIFT: Final = 4
@@ -55,7 +55,7 @@ class HistorySize(Message, frozen=True, gc=False):
 
 
 class SetHistoryOptions(SetChangeRetention, frozen=True, gc=False):
-    """The same log entry with the fields of protocol 8. Their defaults change nothing.
+    """The same log entry with further fields. Their defaults change nothing.
 
     With `separates_apps`, the shard keeps the further changes of app rows apart from those of documents.
     """
@@ -144,7 +144,7 @@ def pack_change(
     *,
     is_only_ttl: bool = False,
 ) -> bytes:
-    """Encode a change. `together`: how many versions of the same batch follow. Protocol 3 knows only the defaults."""
+    """Encode a change. `together`: how many versions of the same batch follow."""
     if cause or expires_at is not None or is_only_ttl:
         plain = pack_change(value, together)
         kind = plain[_TOGETHER_BYTES] | cause << _CAUSE_SHIFT | (_ONLY_TTL if is_only_ttl else 0)
@@ -158,7 +158,7 @@ def pack_change(
 
 
 def with_times(stored: bytes, times: bytes) -> bytes:
-    """Return the encoded change with a result of `pack_times`. Protocol 7 cannot read it."""
+    """Return the encoded change with a result of `pack_times`."""
     return b"%b%c%b%b" % (stored[:_TOGETHER_BYTES], stored[_TOGETHER_BYTES] | _HAS_TIMES, stored[_DATA_AT:], times)
 
 

@@ -171,7 +171,7 @@ class ExpiryIndex:
         self._store(turn)
 
     def take_outdated(self, turn: WriteBatch) -> list[tuple[bytes, bytes]]:
-        """Return the engine range of earlier generations, if it must be deleted. Delete the record of data format 6."""
+        """Return the engine range of earlier generations, if it must be deleted. Delete the old index's record."""
         self.has_outdated = False
         if self._engine.get(self._format_6_key) is not None:
             turn[self._format_6_key] = None

@@ -40,7 +40,7 @@ def _shifted(kind: bytes, key: bytes, value: bytes, by_ms: int) -> bytes:
 def rebased(records: Mapping[bytes, bytes], clock_ms: int, highest_ms: int) -> dict[bytes, bytes]:
     """Return the metadata of a merge's source, converted to the clock and the highest expiry time of the target.
 
-    The expiry times in old records are shifted only here, at the commit, as protocol 3 does it.
+    The expiry times in old records are shifted only here, at the commit.
     """
     shift_ms = clock_ms - decode_ms(records.get(CLOCK_RECORD))
     found = {

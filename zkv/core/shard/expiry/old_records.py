@@ -1,6 +1,6 @@
-"""Expiry times as protocol 3 stores them: a metadata record for each row, all of them in memory.
+"""The old form of expiry times: a metadata record for each row, all of them in memory.
 
-Data directories and log entries of release 0.2.0 contain such records. Expire entries move them into the rows.
+Old data directories and log entries contain such records. Expire entries move them into the rows.
 """
 
 from collections.abc import Callable

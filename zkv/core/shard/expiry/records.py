@@ -21,7 +21,7 @@ _LONG_KEY_BYTES: Final = 15
 
 
 class AdvanceClock(Message, frozen=True, gc=False):
-    """Log entry of protocol 3: the shard clock has reached `clock_ms`. Deletes the rows of expired old records."""
+    """Entry of old logs: the shard clock has reached `clock_ms`. Deletes the rows of expired old records."""
 
     clock_ms: Count
 

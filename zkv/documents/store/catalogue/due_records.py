@@ -1,7 +1,7 @@
 """Builds the rows by which a commit in a tenant's collection announces background work (rule 106).
 
 They need no read. `operations.tenant_upkeep` finds them, and `zkv.core.formats.upkeep` has their keys. Other
-collections get none: their writers can be of release 0.7.0, so they are checked in turn.
+collections get none, and are checked in turn.
 """
 
 from collections.abc import Iterable, Sequence

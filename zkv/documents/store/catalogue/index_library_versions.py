@@ -4,7 +4,7 @@ The entries of a text index depend on Snowball, and those of an index with a col
 Such an index records the version. A gateway with another version neither reads nor changes its entries;
 `index_builds.rebuilds` rebuilds the index.
 
-An approximate index has the collation keys of releases 0.2.0 and 0.3.0, and records no version. All gateways can
+An approximate index has the keys of `collation.approximate_keys`, and records no version. All gateways can
 maintain its entries, but no query uses them to compare strings.
 """
 

@@ -17,7 +17,7 @@ from zkv.errors import InvalidRequest
 
 _NOT_A_TOKEN = 40647
 _PLAIN_FIELDS = ("cursor", "prefix", "scope", "returned", "key", "part", "is_end")
-_TIME_FIELD = "commits"  # in `_data`; the tokens of release 0.6.0 lack it
+_TIME_FIELD = "commits"  # in `_data`; a token without a commit time lacks it
 _TIME = struct.Struct(">QI?")
 _ENDING = struct.Struct(">QQ")  # follows `_TIME` in the token of the event before an `invalidate`
 

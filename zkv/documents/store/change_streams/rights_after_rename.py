@@ -1,6 +1,6 @@
 """Proves which name a collection had at a change, so that a stream can check the user's right to that name.
 
-Each rename, also one by release 0.2.0, gives the index row of each bucket a new version. So the name stays the same
+Each rename gives the index row of each bucket a new version. So the name stays the same
 between two versions of that row. There are three proofs of which name it was:
 
 - After the last version of the index row, it is the present name.
@@ -79,7 +79,7 @@ class ProvenNames:
 def earlier_name(bucket: bytes, version: int) -> Steps[Namespace | None]:
     """The name that a bucket's collection had at `version`, if a later change of the collection has recorded it.
 
-    The result is only a hint, because release 0.2.0 records no names.
+    The result is only a hint, because an old rename can have recorded no name.
     """
     later = [span for span in (yield from _earlier_names(bucket)) if span.end > version]
     return min(later, key=lambda span: span.end).name if later else None

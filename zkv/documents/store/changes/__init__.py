@@ -18,6 +18,5 @@ which a reader can replay its operations. Begin with `descriptions` and `journal
 A writer cannot know that no stream will ever read its commit, so these rows are always written. They take few bytes,
 because the document's row is most of the event: an ordinary insert adds nothing. The shard adds the time of the commit.
 
-Release 0.3.0 reads and writes the same rows, with fewer fields. It makes the same number of events from each row, so a
-resume token of either release is valid in the other.
+Old rows have fewer fields. The number of events that a row makes must never change, because resume tokens count them.
 """

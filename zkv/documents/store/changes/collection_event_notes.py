@@ -1,8 +1,8 @@
 """Writes and reads notes, which tell change streams what a command has done to a collection, an index or a view.
 
 A note is written in the commit of its command, before the other rows. Most notes become events of `showExpandedEvents`.
-The note of a drop or a rename only adds fields to the event that the following rows make, since release 0.3.0 makes
-that event from these rows alone.
+The note of a drop or a rename only adds fields to the event that the following rows make. Without a note, these rows
+still make that event.
 
 When a collection gets a name, each of its buckets gets a gate before the notes. Gates order the changes that have no
 commit times: see `change_streams.untimed`.

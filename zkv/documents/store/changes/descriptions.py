@@ -15,8 +15,7 @@ changefeed keeps the earlier descriptions. They have these fields:
     at                   likewise, the stamp of a write from before commit times
     step                 the place of the row among those of a transaction in other buckets: see `transaction_steps`
 
-Release 0.3.0 knows neither `truncated` nor `places`. So an update with these fields is stored with the type `replace`,
-which that release shows as a replacement by the new document.
+An update with `truncated` or `places` is stored with the type `replace`. These fields tell it from a replacement.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

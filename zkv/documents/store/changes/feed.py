@@ -187,7 +187,7 @@ class RowFeed:
             if page.changes:
                 one.page, end = page, min(end, page.position)
                 pages.append(page)
-            elif page.position <= one.position:  # release 0.6.0 has cut the bucket while its root was only prepared
+            elif page.position <= one.position:  # an old cut can precede the commit of the bucket's root
                 self._behind.add(one.start)
             else:
                 one.position = page.position

@@ -1,6 +1,7 @@
 """Recovers the pieces of a large document from the changefeed, after a later write has deleted them.
 
-This concerns documents in the form of releases up to 0.4.0. The shard itself keeps the pieces of a large value.
+This concerns only documents in the older form of `layout.large_values`. The shard itself keeps the pieces of a large
+value.
 
 The older pieces are ordinary rows, so the changefeed has them before their document. But they can precede the resume
 token of a stream, or lie in other shards. So the reader searches backwards for them, in growing spans of versions.

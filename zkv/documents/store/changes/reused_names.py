@@ -5,7 +5,7 @@ predecessor in its gates: see `collection_event_notes`. A stream of the predeces
 shards keep changes. So if such a stream has run, the successor makes its own shards keep changes from its start, and
 stores that position for `startAfter`.
 
-Release 0.3.0 writes none of these rows. The collections that it creates count as unrelated.
+A collection that was created without these rows counts as unrelated to its predecessor.
 """
 
 import re

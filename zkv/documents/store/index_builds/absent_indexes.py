@@ -1,10 +1,10 @@
 """Marks the declared unique indexes that are absent, so that `zkv health` finds them without reading each collection.
 
 The drop of such an index writes its mark in the same commit. A client that declares the index also writes the mark when
-it finds the index absent. That covers a failed build, a drop by release 0.7.0, and a copy of the collection.
+it finds the index absent. That covers a failed build, an old drop that left no mark, and a copy of the collection.
 
 A mark is only a hint: the index row and the record decide. So a build, a rename or a drop need not know of the marks.
-They lie among the failures of builds, because nodes of release 0.7.0 refuse an app any new kind of catalogue row.
+They lie in the catalogue, among the failures of builds.
 """
 
 from collections.abc import Callable, Sequence

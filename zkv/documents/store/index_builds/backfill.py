@@ -98,7 +98,7 @@ class Backfill:
         is_counted = yield from self._is_counted()
         end = yield from self._end()
         if end and not is_counted:
-            # For a build of release 0.2.0: a restore writes the number of documents after them.
+            # A build without progress rows needs this check: a restore writes the count after the documents.
             raise ChangedCollection if (yield from self._is_counted()) else incomplete(self.collection.namespace)
         while self._after is not None and self._after < end:
             yield from self._lease.hold(self.collection)

@@ -51,6 +51,6 @@ class BuildLease(Lease):
 def running_builds(authority: Authority) -> Steps[list[BuildProgress]]:
     """List the builds that any client works on, in the collections that `authority` may read."""
     rows = yield from rows_with_prefix(CATALOGUE_LEASES)
-    # The leases of temporary collections are empty, and so are those of builders before release 0.5.0.
+    # The leases of temporary collections are empty, and so are old leases of builds.
     found = [BuildProgress(**decode(value)) for _, _, value in rows if value]
     return [one for one in found if authority.may(Right.READ, Namespace(one.database, one.collection))]

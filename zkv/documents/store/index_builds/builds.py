@@ -173,7 +173,7 @@ class _Build:
         if error is not None:
             raise error
         collection = yield from self._state.catalogue.follow(self._collection)
-        # A gateway of release 0.2.0 stores the indexes without their build. Then each is a build of its own.
+        # An index that is stored without the number of its build is a build of its own.
         numbers = [index.number for index in wanted]
         while collection and (
             left := [one for one in collection.indexes if not one.is_ready and one.number in numbers]

@@ -1,7 +1,7 @@
 """Replaces the unique index of an optional field when the second null arrives.
 
-Until then it is an ordinary index, which has half as many entries, and which release 0.6.0 can use in every way. A
-record says that the field is optional, so a writer needs no model to know that. The replacement leaves out null.
+Until then it is an ordinary index, which has half as many entries. A record says that the field is optional, so a
+writer needs no model to know that. The replacement leaves out null.
 """
 
 from typing import Final

@@ -1,7 +1,7 @@
 """Reads a document or a session's row that is stored in pieces.
 
-`uploads` writes it as a large value of zkv. Releases up to 0.4.0 write the pieces as ordinary rows of the bucket, and a
-header that names them. The write that replaces such a document deletes these rows. Those of a session expire.
+`uploads` writes it as a large value of zkv. In the older form, the pieces are ordinary rows of the bucket, and a header
+names them. The write that replaces such a document deletes these rows. Those of a session expire.
 """
 
 from typing import Final

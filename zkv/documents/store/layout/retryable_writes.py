@@ -8,9 +8,9 @@ attempt decides, also if the outcome is an error or "no match".
 The condition is never that the row is absent, because that would hold again after the row has expired. So the first
 write of a session in a bucket stores a placeholder row, and then requires the version of the placeholder.
 
-A session belongs to a user, but the key of its row has only the session's id, because release 0.2.0 looks for it there.
-So the row names its owner in the field `o`, and the field `x` has the outcomes of other users with the same id. A
-gateway without users, or of release 0.2.0, stores no owner. Such a row belongs to the next user that writes it.
+A session belongs to a user, but the key of its row has only the session's id. So the row names its owner in the field
+`o`, and the field `x` has the outcomes of other users with the same id. A gateway without users stores no owner. A row
+without an owner belongs to the next user that writes it.
 """
 
 from collections.abc import Callable, Mapping, Sequence

@@ -46,7 +46,7 @@ from zkv.documents.values import lookup, sort_key
 from zkv.errors import ZkvError
 
 _NO_UNIQUE_INDEX: Final = 51183
-# Release 0.2.0 names its temporary collections by an ObjectId, which begins with the time, and takes no lease.
+# An old temporary collection has no lease. Its name has an ObjectId, which begins with the time.
 _UNLEASED_NAME: Final = re.compile(r"tmp\.agg_out\.([0-9a-f]{8})[0-9a-f]{16}")
 # Dropping a temporary collection without a lease is safe: each process that can join the cluster holds one.
 _UNLEASED_S: Final = 86_400
@@ -95,7 +95,7 @@ def replace_collection(state: StoreState, target: Namespace, results: Iterator[D
 def drop_abandoned_outputs(state: StoreState, names: Steps[list[Collection]]) -> Steps[None]:
     """Among `names`, drop the temporary collections of `$out` and of restores whose lease has expired.
 
-    Those of release 0.2.0 have no lease, and are dropped when they are a day old.
+    One that never had a lease is dropped when it is a day old.
     """
     yield from each([drop_abandoned(state, one.namespace) for one in (yield from names)])
 

@@ -11,7 +11,7 @@ Invariants:
 - A pointer outlasts its nearby row. Each write of the pointer leaves a mark with a short TTL, and the nearby row is
   written alone only while that mark exists. So a session that alternates between databases also moves its row rarely.
 
-The session's row has the key and the value that release 0.2.0 reads, with no room for a user. So a second row names the
+The key and the value of the session's row have no room for a user. So a second row names the
 user that owns it. Other users with the same session id get rows of their own, in the same shard.
 """
 

@@ -251,7 +251,7 @@ def _history_start(text: bytes) -> EntryId | None:
 def _advance(stream: StreamValue, group: Group, delivered: EntryId) -> None:
     """Move a consumer group past a delivered entry, and count it as read.
 
-    The stream's last entry corrects the count, because release 0.2.0 began counting at 0 wherever a consumer group
+    The stream's last entry corrects the count, because the stored count of an old group began at 0 wherever the group
     started.
     """
     last = EntryId(*group[0])

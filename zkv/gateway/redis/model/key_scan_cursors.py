@@ -3,7 +3,7 @@
 The lowest 14 bits of a cursor are a hash slot. A reply usually ends with the last key of a slot, and then the other
 bits are 0. If a reply ends within a slot, they hold a digest of the next key. A gateway remembers the keys of its
 recent cursors, and searches the slot for the key of any other cursor. If that key is gone, the scan begins the slot
-again. So does a gateway of release 0.3.0, which reads only the slot from a cursor.
+again.
 
 A scan must also end in a slot whose keys come and go, so its replies grow while it makes no headway. They grow steeply
 at each setback: when the scan begins the slot again, or finds keys beyond what was the slot's last key. The cursor

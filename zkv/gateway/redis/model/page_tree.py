@@ -39,8 +39,8 @@ class PageTree(Generic[T]):
     - each branch has the number of items below each child, so an index leads to its leaf without other pages
     - with a `key`, the items are sorted by it, and each key occurs once
 
-    `separator_bytes` is the greatest length of a separator's text. With 0, the list has the form of release 0.2.0, in
-    which the root names all leaves, each with its whole first key.
+    `separator_bytes` is the greatest length of a separator's text. With 0, the list is flat: the root names all leaves,
+    each with its whole first key.
     """
 
     def __init__(self, root: Branch, key: Key | None, source: Source | None, separator_bytes: int) -> None:

@@ -1,8 +1,7 @@
 """The consumers of a stream's consumer groups.
 
 A group with few consumers has them in the metadata row, as {name: times} in its third field. A larger group has only
-their number there, and the consumers are in the stream's fourth paged list. A gateway of release 0.4.0 fails at that
-number before it uses or changes the consumers.
+their number there, and the consumers are in the stream's fourth paged list.
 """
 
 from typing import Any, cast

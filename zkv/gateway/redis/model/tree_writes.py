@@ -160,7 +160,7 @@ class PagedList(PageTree[T]):
     def _keep_first_keys(self, path: Path) -> None:
         """Update the separators on a path that must equal the first key of their child.
 
-        These are the separators of keys without a text, and all separators in the form of release 0.2.0.
+        These are the separators of keys without a text, and all separators of a flat list.
         """
         for branch, at in reversed(path):
             child = branch.children[branch.numbers[at]]

@@ -74,14 +74,14 @@ class Marked(NamedTuple):
     key: str
 
     def replay(self, state: State) -> bool:
-        """Add the entry."""
+        """Store YES under the key if the tenant exists. This step is possible in each state."""
         if (self.scope, EXISTS) in state:
             state[self.scope, self.key] = YES
         return True
 
 
 class Dropped(NamedTuple):
-    """The end of a tenant, if there is one."""
+    """The drop of a tenant, which removes all its entries. It changes nothing if the tenant does not exist."""
 
     scope: str
 

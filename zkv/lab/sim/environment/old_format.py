@@ -5,7 +5,7 @@ from zkv.storage.engine import Engine
 
 
 def remove_derived_data(engine: Engine) -> None:
-    """Delete the size samples, expiry indexes and counts, durably. Data format 5 had none."""
+    """Delete the size samples, expiry indexes and counts, durably. Old data directories have none."""
     engine.delete_range(b"e", b"f")
     engine.delete_range(b"k", b"l")
     engine.flush()

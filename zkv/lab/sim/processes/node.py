@@ -92,7 +92,7 @@ class SimNode(StatefulProcess):
         self.address = f"{name}:1"
         self._coordinators: tuple[str, ...] = ()  # from the last shard map
         self.may_be_refused = False  # the node was or will be removed from the cluster
-        self.old_format_share = 0.2  # of the starts: they find data format 5, and as many find format 6
+        self.old_format_share = 0.2  # of the starts: they find no derived data; as many find the old expiry index
         self.steady_turns = 0
         self.flipped_blocks: FlippedBlocks | None = None
         self.observe: Callable[[bytes, object], None] | None = None  # gets each received frame, and each reply

@@ -222,7 +222,7 @@ def encode_value(content: Content) -> Iterator[bytes]:
 def portable(string: bytes) -> bytes:
     """Return the string as Redis must get it.
 
-    Only a HyperLogLog of release 0.2.0 changes: its header states a count of 0, which is marked as outdated.
+    Only a HyperLogLog that has items but states a count of 0 changes: that count is marked as outdated.
     """
     if len(string) == _HYPERLOGLOG_BYTES and string.startswith(_OLD_HYPERLOGLOG) and any(string[16:]):
         return string[:15] + b"\x80" + string[16:]

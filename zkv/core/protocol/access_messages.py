@@ -1,7 +1,4 @@
-"""Messages about users: logins, requests of a user, and the access policy.
-
-Protocol version 3.
-"""
+"""Messages about users: logins, requests of a user, and the access policy."""
 
 from typing import Annotated
 
@@ -86,7 +83,7 @@ class PutUser(Message, tag=101, frozen=True, gc=False):
 
 
 class AddPassword(Message, tag=211, frozen=True, gc=False):
-    """Client to coordinator: give a user a second password, with the salt of the first. Protocol version 4."""
+    """Client to coordinator: give a user a second password, with the salt of the first."""
 
     id: int
     name: UserName
@@ -96,7 +93,7 @@ class AddPassword(Message, tag=211, frozen=True, gc=False):
 class RetirePassword(Message, tag=212, frozen=True, gc=False):
     """Client to coordinator: end one of a user's two passwords: the new one if `is_new`, else the old one.
 
-    A user with one password keeps it. Protocol version 4.
+    A user with one password keeps it.
     """
 
     id: int
@@ -105,7 +102,7 @@ class RetirePassword(Message, tag=212, frozen=True, gc=False):
 
 
 class LimitUser(Message, tag=214, frozen=True, gc=False):
-    """Client to coordinator: change the `Rate` of a user. None: unchanged. Protocol version 7."""
+    """Client to coordinator: change the `Rate` of a user. None: unchanged."""
 
     id: int
     name: UserName

@@ -1,4 +1,4 @@
-"""Messages of `zkv recover cluster`, and the nodes' copy of the cluster's settings. Protocol version 7."""
+"""Messages of `zkv recover cluster`, and the nodes' copy of the cluster's settings."""
 
 from typing import Annotated, Final
 

@@ -87,6 +87,6 @@ GroupMessage = CoordinatorHello | BootstrapGroup | RemovedFromGroup
 
 
 class NodeAddresses(Message, tag=109, frozen=True, gc=False):
-    """Coordinator to client, after NotLeader: nodes that can give it the map. Protocol version 4."""
+    """Coordinator to client, after NotLeader: nodes that can give it the map."""
 
     addresses: tuple[Address, ...]

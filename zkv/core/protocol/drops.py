@@ -1,4 +1,4 @@
-"""Messages of the first step of a drop, in which the shards of the table are closed (rule 38). Protocol version 5.
+"""Messages of the first step of a drop, in which the shards of the table are closed (rule 38).
 
 The commands to nodes are `messages.CloseShard` and `messages.DropClosedShard`.
 """

@@ -1,4 +1,4 @@
-"""The cluster's setting of the election timeout, from which leases follow (rule 78). Protocol version 6."""
+"""The cluster's setting of the election timeout, from which leases follow (rule 78)."""
 
 from math import ceil
 from typing import Annotated, Final

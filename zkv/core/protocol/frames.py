@@ -34,10 +34,7 @@ class RequestFrame(Message, tag=1, frozen=True, gc=False):
 
 
 class TimedRequestFrame(RequestFrame, tag=4, frozen=True, gc=False):
-    """A RequestFrame whose commits get times after `time`, and whose reads see all commits up to `read_time`.
-
-    Protocol version 8, as for the other messages with times.
-    """
+    """A RequestFrame whose commits get times after `time`, and whose reads see all commits up to `read_time`."""
 
     time: Time = 0
     read_time: Time = 0
@@ -70,7 +67,7 @@ class Forward(Message, tag=25, frozen=True, gc=False):
 
 
 class UserForward(Forward, tag=29, frozen=True, gc=False):
-    """A Forward of a user's requests. The leader's node checks the rights again. Protocol version 3."""
+    """A Forward of a user's requests. The leader's node checks the rights again."""
 
     user: str
 
@@ -109,10 +106,7 @@ class ReplicaRemoved(Message, tag=27, frozen=True, gc=False):
 
 
 class ReplicaRolledBack(Message, tag=28, frozen=True, gc=False):
-    """Leader to a replica that lacks entries up to `index`, which it acknowledged. Its node must stop (rule 1).
-
-    Protocol version 3.
-    """
+    """Leader to a replica that lacks entries up to `index`, which it acknowledged. Its node must stop (rule 1)."""
 
     shard: ShardId
     target: ReplicaId
@@ -123,7 +117,7 @@ Contact = tuple[ReplicaId, ReplicaId, int]  # leader, follower and term
 
 
 class PeerHeartbeat(Message, tag=134, frozen=True, gc=False):
-    """Node to node, in place of the heartbeats of many shards. It gives no lease (rule 8). Protocol version 6.
+    """Node to node, in place of the heartbeats of many shards. It gives no lease (rule 8).
 
     The sender still leads the terms in `leads`. A reply returns those that its sender follows, in `follows`.
     `grace_ms`: the sender is overloaded, and may be silent for this much longer than an election timeout.
@@ -135,7 +129,7 @@ class PeerHeartbeat(Message, tag=134, frozen=True, gc=False):
 
 
 class PeerClock(Message, tag=217, frozen=True, gc=False):
-    """Node to node: the question for the cluster's time of day, or its answer. Protocol version 8.
+    """Node to node: the question for the cluster's time of day, or its answer.
 
     `wall_ms` is that time, or 0 if the sender has not learnt it either. `clock` is the clock of its machine, and
     `time` its highest commit time. An answer has the `number` of its question.
@@ -158,7 +152,7 @@ class BulkPart(Message, frozen=True, gc=False):
 
 
 class BulkPiece(Message, tag=135, frozen=True, gc=False):
-    """Piece `number` of a stream of large messages (`zkv.core.multiraft.bulk`). Protocol version 6."""
+    """Piece `number` of a stream of large messages (`zkv.core.multiraft.bulk`)."""
 
     stream: int
     number: int

@@ -1,4 +1,4 @@
-"""Messages about gathered leaders (rule 59). Protocol version 4."""
+"""Messages about gathered leaders (rule 59)."""
 
 from typing import Annotated
 

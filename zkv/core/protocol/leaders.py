@@ -1,4 +1,4 @@
-"""Messages that decide which nodes should lead. Protocol version 6."""
+"""Messages that decide which nodes should lead."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""The messages by which a node learns who its clients are, and reports their load. Protocol version 7."""
+"""The messages by which a node learns who its clients are, and reports their load."""
 
 from typing import Annotated
 

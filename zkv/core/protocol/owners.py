@@ -1,4 +1,4 @@
-"""Messages by which a node learns the databases of collections (rule 79). Protocol version 7.
+"""Messages by which a node learns the databases of collections (rule 79).
 
 Both may be lost, delayed or duplicated.
 """

@@ -1,7 +1,4 @@
-"""Quotas: the limit of a table's bytes, and the messages that set it and report the use (rule 53).
-
-Protocol version 4.
-"""
+"""Quotas: the limit of a table's bytes, and the messages that set it and report the use (rule 53)."""
 
 from enum import IntEnum
 from typing import Annotated, Final
@@ -108,7 +105,7 @@ class UseReport(Report, tag=143, frozen=True, gc=False):
 
 
 class CountingUseReport(UseReport, tag=147, frozen=True, gc=False):
-    """A UseReport in which the sizes of the shards in `counting` are only lower bounds. Protocol version 6.
+    """A UseReport in which the sizes of the shards in `counting` are only lower bounds.
 
     `ages_ms` has the shards of LRU tables, each with the time for which its next row to evict has been unused.
     """
@@ -145,7 +142,7 @@ class UpgradedUseReply(UseReply, tag=146, frozen=True, gc=False):
 
 
 class WeightedUseReply(UpgradedUseReply, tag=148, frozen=True, gc=False):
-    """The reply to a report with ages. Protocol version 6.
+    """The reply to a report with ages.
 
     `weights` has the sum of `eviction_weight` for each table whose shards share the excess by it, and not by size.
     """

@@ -1,4 +1,4 @@
-"""The settings of the scrub, in which each node reads its rows to find damage. Protocol version 6."""
+"""The settings of the scrub, in which each node reads its rows to find damage."""
 
 from typing import Annotated
 

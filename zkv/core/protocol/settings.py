@@ -21,7 +21,7 @@ MAP_ROW: Final = b"cu"  # the settings of this row are part of the shard map
 
 
 class SetSettings(Message, tag=230, frozen=True, gc=False):
-    """Client to coordinator: change these settings together, by name. Protocol version 7."""
+    """Client to coordinator: change these settings together, by name."""
 
     id: int
     settings: Annotated[dict[Name, int], Meta(max_length=256)]

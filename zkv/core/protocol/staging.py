@@ -1,4 +1,4 @@
-"""Messages with which a restore replaces tables in one step (rule 76). Protocol version 6.
+"""Messages with which a restore replaces tables in one step (rule 76).
 
 Each `name` is that of a staged table during its load, see `zkv.core.staged_names`.
 """

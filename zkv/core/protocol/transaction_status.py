@@ -57,7 +57,7 @@ class TransactionStatus(Message, tag=90, frozen=True, gc=False):
 
 
 class TimedStatus(TransactionStatus, tag=91, frozen=True, gc=False):
-    """A TransactionStatus about transactions on documents. Protocol version 8.
+    """A TransactionStatus about transactions on documents.
 
     - `commit_times`: of the committed transactions in `replies` and `commits`.
     - `read_times`: for `questions`. The reply UNDECIDED promises that the commit gets a later time (rule 96).

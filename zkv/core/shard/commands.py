@@ -233,7 +233,7 @@ class Written(Message, tag=1, frozen=True, gc=False):
 
 
 class TimedWritten(Written, tag=65, frozen=True, gc=False):
-    """As Written, with the commit time of each write or atomic batch by its first sequence number. Protocol version 8.
+    """As Written, with the commit time of each write or atomic batch by its first sequence number.
 
     A repeated write that gets its stored result has no time.
     """

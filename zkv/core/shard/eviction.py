@@ -1,4 +1,4 @@
-"""The log entry that evicts rows from a table above its quota (rule 53). Protocol version 4.
+"""The log entry that evicts rows from a table above its quota (rule 53).
 
 For readers and changefeeds, an evicted row has expired early. The shard clock does not move.
 """

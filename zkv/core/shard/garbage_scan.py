@@ -1,4 +1,4 @@
-"""The scan by which the sweeper of a Redis gateway looks for garbage. Protocol version 6."""
+"""The scan by which the sweeper of a Redis gateway looks for garbage."""
 
 from typing import Final, NamedTuple
 

@@ -1,4 +1,4 @@
-"""The request for the jobs of one task in a queue. Protocol version 8."""
+"""The request for the jobs of one task in a queue."""
 
 from typing import Annotated
 

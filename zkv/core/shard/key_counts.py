@@ -1,4 +1,4 @@
-"""The request for the number of Redis keys in a shard. Protocol version 4."""
+"""The request for the number of Redis keys in a shard."""
 
 from operator import add
 from typing import NamedTuple

@@ -1,4 +1,4 @@
-"""The requests for the keys of a Redis database without their values. Protocol version 5."""
+"""The requests for the keys of a Redis database without their values."""
 
 from zkv.core.shard.commands import Count
 from zkv.core.shard.large_values.read_groups import ReadHeaders, ScanHeaders

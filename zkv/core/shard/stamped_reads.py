@@ -1,4 +1,4 @@
-"""The reads of transactions, whose replies say since when their rows are unchanged (rule 88). Protocol version 8.
+"""The reads of transactions, whose replies say since when their rows are unchanged (rule 88).
 
 A client must also accept the ordinary reply, which has no stamp and has all values. It comes from a leader that
 cannot give a stamp.

@@ -1,6 +1,6 @@
 """Options of a table that the nonce of its creation contains.
 
-Messages of the shard map get no new field before protocol version 4, and every process keeps the nonce. A nonce is
+The shard map has no fields for these options, but every process keeps the nonce. A nonce is
 random in its lowest 62 bits. If bit 62 is set, the lowest 10 bits are options instead.
 """
 

@@ -39,7 +39,7 @@ class SnapshotOffer(Message, tag=70, frozen=True, gc=False):
 
 
 class MergeSnapshotOffer(Message, tag=74, frozen=True, gc=False):
-    """The SnapshotOffer of a shard that took part in merges, with its merge state. Protocol version 2.
+    """The SnapshotOffer of a shard that took part in merges, with its merge state.
 
     The space in `merge_state` is the sender's. Rows copied by an undecided merge are at the end of the stream.
     """
@@ -66,7 +66,7 @@ class SnapshotChunk(Message, tag=71, frozen=True, gc=False):
 
 
 class SnapshotBlock(Message, tag=238, frozen=True, gc=False):
-    """Takes the place of a SnapshotChunk that has only users' rows and is not the last. Protocol version 8.
+    """Takes the place of a SnapshotChunk that has only users' rows and is not the last.
 
     The block's checksum is chained into that of the stream, so the last chunk shows that no block is missing.
     """
@@ -99,7 +99,7 @@ class SnapshotInstalled(Message, tag=73, frozen=True, gc=False):
 
 
 class ResumeCredit(Message, tag=88, frozen=True, gc=False):
-    """A SnapshotCredit of a member with a partial snapshot of an earlier stream. Protocol version 2.
+    """A SnapshotCredit of a member with a partial snapshot of an earlier stream.
 
     `partial_end` is the last key of the partial snapshot. After the first ResumeCredit of a stream, the leader starts
     with digests of the rows up to that key. `number` is the number of a digest, or -1. `requested` are the positions in
@@ -117,7 +117,7 @@ class ResumeCredit(Message, tag=88, frozen=True, gc=False):
 
 
 class SnapshotDigest(Message, tag=89, frozen=True, gc=False):
-    """Leader to member, instead of a SnapshotChunk: digests of rows that the member may have. Protocol version 2.
+    """Leader to member, instead of a SnapshotChunk: digests of rows that the member may have.
 
     The first digest begins at the key `start`, each other one after the one before it. Requested rows are sent as a
     chunk of the same number. The checksum of that chunk covers its rows only. `checksum` is that of the stream, with

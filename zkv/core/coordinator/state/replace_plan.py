@@ -36,7 +36,7 @@ class Cause(IntEnum):
     BALANCE = 3  # another node holds less than its fair share
     ORPHAN = 4  # a learner without a plan, added by a late command
     GROW = 5  # the shard has fewer replicas than its table wants; none is removed
-    REQUESTED = 6  # an administrator has named the target; since protocol version 3
+    REQUESTED = 6  # an administrator has named the target
 
     @property
     def is_repair(self) -> bool:

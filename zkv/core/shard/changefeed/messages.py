@@ -45,7 +45,7 @@ class ReadChanges(Message, tag=6, frozen=True, gc=False):
 
 
 class BeginChanges(ReadChanges, tag=59, frozen=True, gc=False):
-    """As ReadChanges without a position, but the feed begins after all committed transactions. Protocol version 8.
+    """As ReadChanges without a position, but the feed begins after all committed transactions.
 
     The start can wait for locks, and writes that are sent meanwhile can precede it. The reply is ChangesBegun. It
     has the position `earlier`, if that is given and no transaction over several shards has written here since then.
@@ -69,10 +69,10 @@ class Changes(Message, tag=6, frozen=True, gc=False):
 
 
 class ChangesBegun(Changes, tag=59, frozen=True, gc=False):
-    """The reply to BeginChanges. Protocol version 8."""
+    """The reply to BeginChanges."""
 
 
 class CausedChanges(Changes, tag=41, frozen=True, gc=False):
-    """The reply to ReadCauses, with a byte for the cause of each change. Protocol version 4."""
+    """The reply to ReadCauses, with a byte for the cause of each change."""
 
     causes: bytes

@@ -1,4 +1,4 @@
-"""The request of a change stream for changes with their commit times, and its reply. Protocol version 8."""
+"""The request of a change stream for changes with their commit times, and its reply."""
 
 from zkv.core.commit_times import Time
 from zkv.core.shard.changefeed.messages import Changes

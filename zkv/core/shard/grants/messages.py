@@ -1,4 +1,4 @@
-"""The messages of the read cache (rule 58). Protocol version 4.
+"""The messages of the read cache (rule 58).
 
 A holder is one cache. A lease is a leader's record for one holder and shard, and a grant is a key in it. While the
 lease exists, no granted key changes before the holder has released it. A holder numbers its cached reads by `serial`,
@@ -61,7 +61,7 @@ class Renewed(Message, tag=31, frozen=True, gc=False):
 
 
 class RenewWithHits(RenewLease, tag=34, frozen=True, gc=False):
-    """A renewal that names keys which the cache has served, so that they count as read. Protocol version 6."""
+    """A renewal that names keys which the cache has served, so that they count as read."""
 
     keys: Keys
 

@@ -1,4 +1,4 @@
-"""The messages of reservations, by which a repeated transaction keeps other writes off its keys. Protocol version 5.
+"""The messages of reservations, by which a repeated transaction keeps other writes off its keys.
 
 A holder is one attempt of a transaction. A reservation is a leader's record for one holder and shard. It is only a
 hint: the commit checks what the transaction has read, with or without one.
@@ -71,11 +71,11 @@ class EndReservation(ReservationRequest, tag=51, frozen=True, gc=False):
 
 
 class RenewReservation(ReservationRequest, tag=52, frozen=True, gc=False):
-    """Keep the holder's reservation, because its work takes long. It gets no reply. Protocol version 6."""
+    """Keep the holder's reservation, because its work takes long. It gets no reply."""
 
 
 class CompareAgeClock(ReservationRequest, tag=54, frozen=True, gc=False):
-    """State the client's age clock. Protocol version 6.
+    """State the client's age clock.
 
     That clock begins as the time since 1970. Clients and leaders advance theirs to the latest that they learn of, so a
     wrong time of day gives a client no lasting precedence.

@@ -58,7 +58,7 @@ class PauseWrites(Message, tag=9, frozen=True, gc=False):
 
 
 class PinChanges(PauseWrites, tag=42, frozen=True, gc=False):
-    """As PauseWrites, for a continuous backup (rule 70). The shard keeps its changes for `keep_ms`. Protocol version 4.
+    """As PauseWrites, for a continuous backup (rule 70). The shard keeps its changes for `keep_ms`.
 
     `since`: the first partition key of each range of the last point, in order, with its version counter at that point.
     The pages have only the rows that have changed since, if the shard knows them all. A key can come several times: the
@@ -70,7 +70,7 @@ class PinChanges(PauseWrites, tag=42, frozen=True, gc=False):
 
 
 class PinChangesAndClock(PinChanges, tag=43, frozen=True, gc=False):
-    """As PinChanges, and the reply has the shard clock. Protocol version 5.
+    """As PinChanges, and the reply has the shard clock.
 
     `has_clock`: the last point has read the same clock. Otherwise the age of its rows is unknown, so a shard with TTLs
     returns all rows.
@@ -108,7 +108,7 @@ class SnapshotPage(PinnedRequest, tag=11, frozen=True, gc=False):
 
 
 class ReadPinned(PinnedRequest, tag=157, frozen=True, gc=False):
-    """Return those rows of these user keys that exist, as a PinnedPage. Protocol version 6."""
+    """Return those rows of these user keys that exist, as a PinnedPage."""
 
     keys: Annotated[tuple[Key, ...], Meta(min_length=1, max_length=PINNED_KEYS_MAX)]
 
@@ -119,7 +119,7 @@ class ReadPinned(PinnedRequest, tag=157, frozen=True, gc=False):
 
 
 class ScanPinned(PinnedRequest, tag=158, frozen=True, gc=False):
-    """Return a PinnedPage of a range of partition keys. The fields are as in ScanGroup. Protocol version 6."""
+    """Return a PinnedPage of a range of partition keys. The fields are as in ScanGroup."""
 
     start: Bound
     end: Bound

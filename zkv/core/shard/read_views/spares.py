@@ -1,4 +1,4 @@
-"""Requests and replies of spare pins, which let a backup outlast the restart of a node (rule 35). Protocol version 6.
+"""Requests and replies of spare pins, which let a backup outlast the restart of a node (rule 35).
 
 A pin ends with its process. So while the writes are paused, a backup asks each leader which state it has pinned
 (SharePin), and lets the followers pin the same state (PinSpare). It then reads by key (PageAfter), so that any of these

@@ -132,7 +132,7 @@ class ResolveTransactions(Message, frozen=True, gc=False):
 
 
 class TimedResolve(ResolveTransactions, frozen=True, gc=False):
-    """The same entry with the commit times of its outcomes. Protocol version 8."""
+    """The same entry with the commit times of its outcomes."""
 
     times: tuple[tuple[TransactionId, int], ...] = ()
 

@@ -36,7 +36,7 @@ class WaitForChange(Message, tag=5, frozen=True, gc=False):
 
 
 class WaitInLine(WaitForChange, tag=53, frozen=True, gc=False):
-    """A wait whose conditions count only while its `ticket` is the first in the `line`. Protocol version 6.
+    """A wait whose conditions count only while its `ticket` is the first in the `line`.
 
     The ticket keeps its place for `place_ms` after the reply. With 0, it leaves the line now.
     """

@@ -63,7 +63,7 @@ def test_changed_byte_is_found(place: int, change: int) -> None:
 
 def test_missing_piece_is_found() -> None:
     whole = archive()
-    starts = [len(b"zkv backup 1\n")]
+    starts = [len(b"zkv backup 3\n")]
     while starts[-1] < len(whole):
         starts.append(starts[-1] + 8 + int.from_bytes(whole[starts[-1] : starts[-1] + 4], "big"))
     pieces = [whole[first:last] for first, last in pairwise(starts)]
@@ -77,7 +77,7 @@ def test_other_file_is_named() -> None:
     with pytest.raises(InvalidRequest, match="not a backup"):
         read(b"key\tvalue\n" * 100)
     with pytest.raises(InvalidRequest, match="another format version"):
-        read(archive().replace(b"backup 1", b"backup 4"))
+        read(archive().replace(b"backup 3", b"backup 4"))
 
 
 def test_error_for_a_missing_folder_names_the_file_as_given(tmp_path: Path) -> None:
@@ -88,13 +88,12 @@ def test_error_for_a_missing_folder_names_the_file_as_given(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("starts", [(0, 2, 4), (0, 4), (0, 2), (2, 4), (0, 2, 2, 4)])
-def test_large_value_needs_version_2_and_all_its_parts(starts: tuple[int, ...]) -> None:
+def test_large_value_needs_all_its_parts(starts: tuple[int, ...]) -> None:
     file, parts = io.BytesIO(), [LargePart(0, ArchivedRow(b"a", b"xy", 7, 0), start, 6) for start in starts]
-    writer = ArchiveWriter(file, HEADER, can_rewind=True)
+    writer = ArchiveWriter(file, HEADER)
     for part in parts:
         writer.write_part(part)
     writer.close()
-    assert (archive()[:12], file.getvalue()[:12]) == (b"zkv backup 1", b"zkv backup 2")
     _, contents = read_archive(io.BytesIO(file.getvalue()))
     if starts == (0, 2, 4):
         assert list(contents) == parts

@@ -174,7 +174,8 @@ def test_each_damaged_cut_missing_or_foreign_file_is_refused(backup: Backup) -> 
     chain = Timeline(content).chain(third.name)
     for name in (first.name.base, first.name.file, second.name.file, third.name.file):
         whole, foreign = content[name], content[other.name.base if name == first.name.base else other.name.file]
-        flipped = [whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :] for at in range(0, len(whole), 7)]
+        # Flipping the lowest bit could turn a magic into that of another valid version.
+        flipped = [whole[:at] + bytes([whole[at] ^ 4]) + whole[at + 1 :] for at in range(0, len(whole), 7)]
         for content[name] in (*flipped, whole[:-1], whole[:20], b"", foreign):
             with pytest.raises(InvalidRequest, match=name):
                 list(read_point(backup.files.reading, chain, set())[1])

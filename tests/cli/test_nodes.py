@@ -126,14 +126,13 @@ def test_tune_changes_and_shows_settings(zkv: Zkv) -> None:
     mib = 1024 * 1024
     defaults = {"balance": "on", "grace_s": 60.0, "moves_per_node": 1, "bytes_per_s": 64 * mib}
     defaults |= {"split_bytes": 1024 * mib, "split_requests": 1_000, "merge_bytes": 16 * mib}
-    defaults |= {"hot_s": 20.0, "cold_s": 3_600.0, "gather": "on", "spread": "on"}
+    defaults |= {"hot_s": 20.0, "cold_s": 3_600.0, "gather": "on"}
     defaults |= {"scrub_bytes_per_s": mib, "scrub_every_s": 86_400, "election_s": 0.6, "history_bytes": 64 * mib}
     assert json.loads(zkv("tune", "--json")[1]) == defaults
     words = "--balance off --grace 5s --moves 3 --rate 2MB --split off --merge off --hot off --hot-for 5 --cold 1m"
     code, output, _ = zkv("tune", *words.split(), "--gather", "off", "--scrub", "off", "--json")
     changed = {"balance": "off", "grace_s": 5.0, "moves_per_node": 3, "bytes_per_s": 2_000_000, "gather": "off"}
     changed |= {
-        "spread": "on",
         "scrub_bytes_per_s": 0,
         "scrub_every_s": 86_400,
         "election_s": 0.6,

@@ -4,7 +4,6 @@ import json
 from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
@@ -14,6 +13,7 @@ from tests.monitoring.clusters import NODES, answers_of, gateway, state_with
 from zkv.cli import options
 from zkv.cli.cluster import status, upgrade_command
 from zkv.cli.main import run
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.gateways import Gateway, GatewayReport
 from zkv.monitoring.upgrade_release_checks import reminder
@@ -38,10 +38,6 @@ class Scene:
             if answer is not None:
                 answer["version"] = self.releases.get(name, zkv.__version__)
         return replace(state_with(self.fake, answers), gateways=self.gateways)
-
-    def ask(self, request: SimpleNamespace) -> SimpleNamespace:
-        self.fake.ask(request.command)
-        return SimpleNamespace(result=lambda: None)
 
     def run(self, *words: str) -> tuple[int, str]:
         code, output = run(list(words)), self._capsys.readouterr()
@@ -80,7 +76,7 @@ def test_older_processes_are_named(scene: Scene) -> None:
     ids=["node", "coordinators", "gateways"],
 )
 def test_unknown_release_is_refused(scene: Scene, change: Callable[[Scene], None], reason: str) -> None:
-    scene.fake.state.protocol = 8  # as the last release has recorded it
+    scene.fake.state.protocol = OLDEST_PROTOCOL  # as the last release has recorded it
     change(scene)
     code, output = scene.run("upgrade", "finish")
     assert (code, reason in output) == (options.UNAVAILABLE, True)

@@ -84,7 +84,6 @@ def test_collection_returns_whole(cluster: Cluster, shop: Database, tmp_path: Pa
     shop.client.drop_database("shop")
     users = shop.create_collection("users", validator={"mail": {"$type": "string"}})
     if is_sharded:
-        assert command(cluster, "tune", "--spread", "on") == 0
         shop.client.admin.command("shardCollection", "shop.users", key={"_id": "hashed"})
     users.create_index("mail", unique=True)
     users.create_index("tags")

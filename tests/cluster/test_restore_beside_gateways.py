@@ -45,7 +45,6 @@ run(sys.argv[1:])
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
     with Cluster(nodes=1) as running:
-        assert command(running, "tune", "--spread", "on") == 0
         yield running
 
 
@@ -74,7 +73,6 @@ def _sweeps(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
             writer.finish()
             asyncio.run(sweep())
 
-    monkeypatch.setattr("zkv.gateway.redis.engine.sweeper._RESTORE_S", 0)
     monkeypatch.setattr(RowWriter, "write", write_and_sweep)
 
 

@@ -127,7 +127,6 @@ def test_commands_copy_large_values(cluster: Cluster, tmp_path: Path) -> None:
         client.documents("shop")["pages"].insert_one({"_id": 1, "page": PAGE})
     zkv(cluster, "put", "film", "--file", film, "--table", "files", "--ttl", "1d")
     zkv(cluster, "backup", saved)
-    assert saved.read_bytes().startswith(b"zkv backup 2\n")
     zkv(cluster, "restore", saved, "--replace")
     zkv(cluster, "get", "film", "--file", copy, "--table", "files")
     assert [copy.read_bytes() == FILM] == [True]

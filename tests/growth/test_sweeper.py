@@ -70,7 +70,6 @@ def test_one_gateway_sweeps_only_after_writes_and_another_takes_over(cluster, pa
 def test_a_pass_fetches_no_strings_and_is_paced(cluster, monkeypatch):
     monkeypatch.setattr(limits, "SWEEP_INTERVAL_S", 300)
     monkeypatch.setattr(limits, "SWEEP_BYTES_PER_S", 100)
-    monkeypatch.setattr("zkv.gateway.redis.engine.sweeper._RESTORE_S", 0)
     strings = [("SET", f"{{slot}}{number}", "v" * 100_000) for number in range(20)]
     cluster.run(send(cluster, ("RPUSH", "{slot}0", *ITEMS)))
     cluster.run(send(cluster, *strings))

@@ -4,13 +4,11 @@ A file begins with MAGIC. Then come pieces: the length and the checksum (4 bytes
 msgpack, compressed by zlib. The checksum is a CRC-32 that continues from the piece before. So a missing, doubled or
 moved piece is found, too. The first message is the Header, the last one the End. All others have rows.
 
-Version 2 can also have quotas, and large values, each as a sequence of `LargePart`. Other backups stay version 1.
-Version 3 has tenants, and ends with an EndWithTenants. Release 0.7.0 refuses it, because it would restore an app
-without its tenants. The backup of a single tenant begins with a TenantHeader.
+A large value is a sequence of `LargePart`. The backup of a single tenant begins with a TenantHeader. Files of the
+versions 1 and 2 have a subset of these messages, so they are read in the same way.
 
 If _HAS_SIZES follows the compressed Header within its piece, each later piece ends with a PieceSize. A check of the
 backup then need not decompress the rows. The tuned settings can follow _HAS_SIZES, as a map in msgpack.
-Older releases ignore what follows a compressed message.
 """
 
 import os
@@ -30,7 +28,6 @@ from msgspec.structs import replace
 
 from zkv import limits
 from zkv.core.access.rules import AnyUser, Role
-from zkv.core.formats import apps, tenants
 from zkv.core.message import Message
 from zkv.core.protocol.quotas import Quota
 from zkv.core.shard.commands import Bound, Count, Key, Value
@@ -38,9 +35,8 @@ from zkv.core.shard.key_layout import ROW_HEADER_BYTES
 from zkv.core.shardmap.messages import Name, Partitioner
 from zkv.errors import InvalidRequest
 
-MAGIC: Final = b"zkv backup 1\n"
-MAGIC_2: Final = b"zkv backup 2\n"  # of a backup with something that release 0.2.0 cannot restore
-MAGIC_3: Final = b"zkv backup 3\n"
+MAGIC: Final = b"zkv backup 3\n"
+READABLE_MAGICS: Final = (b"zkv backup 1\n", b"zkv backup 2\n", MAGIC)
 _NAME: Final = b"zkv backup "
 _LEVEL: Final = 1  # of zlib; higher ones are several times slower
 _SAMPLE_BYTES: Final = 32 * 1024  # show whether to compress the rest, which takes most of the time of a backup
@@ -91,16 +87,13 @@ class Header(Message, tag=1, frozen=True, gc=False):
 
 
 class HeaderWithQuotas(Header, tag=9, frozen=True, gc=False):
-    """The header of a backup that also has quotas.
-
-    Other backups use the simpler Header, which release 0.2.0 can read.
-    """
+    """The header of a backup that also has quotas."""
 
     quotas: tuple[Quota, ...] = ()
 
 
 class HeaderWithSettings(HeaderWithQuotas, frozen=True, gc=False):
-    """A header with the settings of `zkv tune`. A file has them after a simpler header, which older releases read."""
+    """A header with the settings of `zkv tune`. A file has them after a HeaderWithQuotas, in the same piece."""
 
     settings: dict[str, int] = msgspec.field(default_factory=dict)
 
@@ -113,11 +106,8 @@ class TenantHeader(Header, tag=10, frozen=True, gc=False):
 
 
 def extended_header(header: Header, quotas: tuple[Quota, ...], settings: dict[str, int]) -> Header:
-    """Return the simplest header that has the tables and users of `header`, and these quotas and settings."""
-    fields = header.created_s, header.newest, header.tables, header.access
-    if settings:
-        return HeaderWithSettings(*fields, quotas, settings)
-    return HeaderWithQuotas(*fields, quotas) if quotas else Header(*fields)
+    """Return a header that has the tables and users of `header`, and these quotas and settings."""
+    return HeaderWithSettings(header.created_s, header.newest, header.tables, header.access, quotas, settings)
 
 
 class ArchivedRow(Message, frozen=True, gc=False):
@@ -143,7 +133,7 @@ class End(Message, tag=3, frozen=True, gc=False):
 
 
 class EndWithTenants(End, tag=11, frozen=True, gc=False):
-    """The End of a backup that has a tenant row."""
+    """Another form of End, which stored backups with tenants can have. It is only read."""
 
 
 class LargePart(Message, tag=4, frozen=True, gc=False):
@@ -187,17 +177,10 @@ _decoder: msgspec.msgpack.Decoder[Header | Content | End] = msgspec.msgpack.Deco
 class ArchiveWriter:
     """Writes one backup to a stream, piece by piece. The backup is complete only after `close`.
 
-    Large values and tenants need later format versions, but the version is written before any row is known. With
-    `can_rewind`, `close` goes back and raises it. In a pipe the version stays, so a release that lacks the later
-    version reports such a backup as damaged.
-
     Threads compress the large pieces while the caller reads further rows. Only the caller's thread writes the stream.
     """
 
-    def __init__(self, file: BinaryIO, header: Header, *, can_rewind: bool = False) -> None:
-        self._can_rewind = can_rewind
-        self._has_parts = self._has_tenants = False
-        self._tables = header.tables
+    def __init__(self, file: BinaryIO, header: Header) -> None:
         self.rows = 0
         self._file = file
         self._checksum = 0
@@ -206,38 +189,29 @@ class ArchiveWriter:
         suffix = _HAS_SIZES
         if isinstance(header, HeaderWithSettings):
             suffix += _encode(header.settings)
-            header = extended_header(header, header.quotas, {})
-        file.write({HeaderWithQuotas: MAGIC_2, TenantHeader: MAGIC_3}.get(type(header), MAGIC))
+            header = HeaderWithQuotas(header.created_s, header.newest, header.tables, header.access, header.quotas)
+        file.write(MAGIC)
         self._store(_compressed(_encode(header)) + suffix)
 
     def write(self, table: int, rows: tuple[ArchivedRow, ...]) -> None:
         """Write one piece with rows of the table that has the index `table` in the header."""
         self._write(Rows(table, rows))
         self.rows += len(rows)
-        if not self._has_tenants and self._tables[table].name == apps.TABLE:
-            self._has_tenants = any(map(tenants.is_row_key, [row.key for row in rows]))
 
     def write_part(self, part: LargePart) -> None:
         """Write the next part of a large value as one piece. The value counts in `rows` at its last part."""
         self._write(part)
         self.rows += part.is_last
-        self._has_parts = True
 
     def write_piece(self, piece: Content) -> None:
         """Write a piece of either kind."""
         self.write_part(piece) if isinstance(piece, LargePart) else self.write(piece.table, piece.rows)
 
     def close(self) -> None:
-        """Complete the backup by writing its End, and flush the stream, which stays open.
-
-        If the stream can be rewound, this also raises the file's format version to what its rows need.
-        """
-        self._write(EndWithTenants(self.rows) if self._has_tenants else End(self.rows))
+        """Complete the backup by writing its End, and flush the stream, which stays open."""
+        self._write(End(self.rows))
         self._store_waiting(0)
         self._threads.shutdown()
-        if (self._has_parts or self._has_tenants) and self._can_rewind:
-            self._file.seek(0)
-            self._file.write(MAGIC_3 if self._has_tenants else MAGIC_2)
         self._file.flush()
 
     def _write(self, message: Content | End) -> None:
@@ -283,7 +257,7 @@ def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Content]]:
 def skim_archive(file: BinaryIO, needs_rows: NeedsRows) -> tuple[Header, Iterator[Content | PieceSize]]:
     """As `read_archive`, but a piece whose rows are not needed can be a PieceSize. Its checksum is still verified."""
     magic = file.read(len(MAGIC))
-    if magic not in (MAGIC, MAGIC_2, MAGIC_3):
+    if magic not in READABLE_MAGICS:
         is_other = magic.startswith(_NAME)
         what = "the backup has another format version" if is_other else "the file is not a backup of zkv"
         advice = (

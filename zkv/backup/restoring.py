@@ -36,8 +36,6 @@ from zkv.backup.users import has_users, restore_access
 from zkv.client.documents import blocking as documents
 from zkv.core.apps.start import AppStart, create_documents_table
 from zkv.core.apps.tenants.tenant import Tenant
-from zkv.core.client import admin
-from zkv.core.formats import tenants
 from zkv.core.formats.apps import app_prefix
 from zkv.core.formats.documents import RESTORE_MARK
 from zkv.core.formats.queues import DELIMITER, PAUSED
@@ -75,8 +73,7 @@ class Checked(NamedTuple):
     `tables` maps the index of each selected table in the header to its description, under the name that it will get.
     `sizes` and `clocks` have, by that name, the size of each table and the clock rows of its queues. `source` is the
     path or URL of the backup. `collections` and `tenants` include those of `apps`. `ids` has the ids of the shared
-    collections in a selected table `documents`, and `pauses` the keys of the rows that pause its queues. `has_tenants`
-    says whether any tenant is restored.
+    collections in a selected table `documents`, and `pauses` the keys of the rows that pause its queues.
     """
 
     header: Header
@@ -91,7 +88,6 @@ class Checked(NamedTuple):
     ids: set[bytes]
     pauses: set[bytes]
     tenants: list[ChosenTenant]
-    has_tenants: bool
 
     @property
     def all_collections(self) -> list[SavedCollection]:
@@ -114,7 +110,6 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
     clocks: dict[str, list[ArchivedRow]] = {name: [] for name in sizes}
     ids: set[bytes] = set()
     pauses: set[bytes] = set()
-    has_tenants = False
     for piece in pieces:
         before, passed = passed, archive.tell()
         rows += rows_in(piece)
@@ -128,7 +123,6 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
             pauses |= pauses_for(tables[piece.table], piece, pauses_all=selection.pauses_tasks)
             if tables[piece.table].name == DOCUMENTS and tables[piece.table].delimiter and isinstance(piece, Rows):
                 ids.update(filter(None, [id_in(row.key, row.value) for row in piece.rows]))
-                has_tenants = has_tenants or any(tenants.is_row_key(row.key) for row in piece.rows)
         if (names or apps or selection.tenants) and header.tables[piece.table].name == DOCUMENTS:
             catalogue.add((row.key, row.value) for row in (piece.rows if isinstance(piece, Rows) else [piece.row]))
             for app in apps:
@@ -139,10 +133,7 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
     access = header.access if users else ArchivedAccess()
     quotas = selection.quotas_of(header)
     chosen = _single_tenants(selection, catalogue) + [tenant for app in apps for tenant in app.tenants]
-    has_tenants |= bool(chosen)
-    return Checked(
-        header, tables, collections, quotas, access, sizes, archive.name, clocks, apps, ids, pauses, chosen, has_tenants
-    )
+    return Checked(header, tables, collections, quotas, access, sizes, archive.name, clocks, apps, ids, pauses, chosen)
 
 
 def _single_tenants(selection: Selection, catalogue: SavedCatalogue) -> list[ChosenTenant]:
@@ -218,8 +209,6 @@ class Restore:
 
     def _require_no_obstacles(self) -> None:
         client, sizes = self._client, self._checked.sizes
-        if self._checked.has_tenants:
-            client.ask(admin.require_tenants()).result()
         lifted = {quota.name for quota in self._quotas}
         kept = {name for name in sizes if name not in lifted and (name in self._usable or is_redis_database(name))}
         quotas = present_quotas(client, self._timeout_s) if kept else []

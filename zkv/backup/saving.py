@@ -3,7 +3,6 @@
 Large values pass through in parts, to bound the memory.
 """
 
-import sys
 from collections.abc import Callable, Iterator, Sequence
 from typing import BinaryIO
 
@@ -22,8 +21,7 @@ from zkv.errors import SnapshotGone, ValueReplaced
 
 def write_archive(file: BinaryIO, header: Header, pieces: Iterator[Content], report: Callable[[int], None]) -> int:
     """Write a complete backup, and return its number of rows. After each piece, `report` gets the number so far."""
-    is_own = file is not getattr(sys.stdout, "buffer", None)  # the shell may have opened stdout to append
-    writer = ArchiveWriter(file, header, can_rewind=is_own and file.seekable())
+    writer = ArchiveWriter(file, header)
     for piece in pieces:
         writer.write_piece(piece)
         report(writer.rows)

@@ -92,12 +92,11 @@ def _cuts(table: ArchivedTable) -> list[bytes]:
 
 
 def create_from(client: zkv.Client, request: AdminRequest[None], table: ArchivedTable, timeout_s: float) -> None:
-    """Send the request that creates a table. Then cut its key groups at the saved points, if the cluster allows it."""
+    """Send the request that creates a table. Then cut its key groups at the saved points."""
     assert isinstance(request.command, CreateTable)
     client.ask(request, timeout_s=timeout_s).result()
-    if (cuts := _cuts(table)) and client.ask(admin.spreading(), timeout_s=timeout_s).result().is_on:
-        for key in cuts:
-            client.ask(admin.cut_group(request.command.name, key), timeout_s=timeout_s).result()
+    for key in _cuts(table):
+        client.ask(admin.cut_group(request.command.name, key), timeout_s=timeout_s).result()
 
 
 def restored_version_floor(header: Header, now_s: int) -> int:

@@ -25,7 +25,7 @@ def archived_settings(client: zkv.Client) -> dict[str, int] | None:
 
 def restore_settings(client: zkv.Client, header: Header) -> list[str]:
     """Set all saved settings in one step, and return their names. Other settings stay. Raises ZkvError."""
-    if not isinstance(header, HeaderWithSettings):
+    if not isinstance(header, HeaderWithSettings) or not header.settings:
         return []
     if unknown := sorted(header.settings.keys() - SETTINGS.keys()):
         advice = "restore it with the release that has saved it, or leave --settings out"

@@ -37,7 +37,6 @@ class _Directory(Generic[C]):
 
     def _create(self, name: TenantName) -> Steps[bool]:
         tenant, known = Tenant(self._app, name_text(name)), self._connection.known_tenants
-        yield from directory.require_support(known)
         return (yield from directory.create(tenant, known, surroundings(), self._buffer))
 
     def _drop(self, name: TenantName) -> Steps[bool]:

@@ -31,7 +31,7 @@ class _Cluster(msgspec.Struct, forbid_unknown_fields=True):
     hosts: list[Host] = []
     tls_names: list[str] = []
     certificates: dict[str, str] = {}
-    removed_hosts: int | msgspec.UnsetType = msgspec.UNSET  # older releases refuse a file with this count
+    removed_hosts: int = 0
 
 
 def write_bundles(
@@ -49,15 +49,14 @@ def write_bundles(
     """
     cluster = _read(directory)
     known = cluster.hosts if cluster is not None else []
-    removals = (cluster.removed_hosts or 0) if cluster is not None else 0
+    removals = cluster.removed_hosts if cluster is not None else 0
     named = with_replacement(known, replaced, arguments) if replaced else with_hosts(known, arguments, removals)
     hosts = without_hosts(named, removed)
     tls_names = [*map(checked_name, tls_names)]
     cluster = cluster or _create(directory, now)
     keys = {name: as_json(read_keys(directory / "keys" / name)) for name in (NODE_FILE, ADMIN_FILE, CLIENT_FILE)}
     cluster.hosts, cluster.tls_names = hosts, sorted({*cluster.tls_names, *tls_names})
-    if removed:
-        cluster.removed_hosts = removals + len(named) - len(hosts)
+    cluster.removed_hosts = removals + len(named) - len(hosts)
     cluster.certificates = {host.name: _certificate(cluster, host, now) for host in hosts}
     for host in known:
         if host.name not in cluster.certificates:

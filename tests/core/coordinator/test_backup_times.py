@@ -3,20 +3,13 @@
 from tests.core.coordinator.fake_cluster import FakeCluster
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.backups import JOB_FAILED, RecordBackup
+from zkv.core.protocol.backups import RecordBackup
 
 
 def serving() -> FakeCluster:
     cluster = FakeCluster("n1")
     cluster.run_until(lambda: cluster.serves("default"))
     return cluster
-
-
-def test_failed_job_is_not_recorded_while_an_older_coordinator_could_lead() -> None:
-    cluster = serving()
-    cluster.state.protocol = 8
-    cluster.ask(RecordBackup(1, JOB_FAILED, 900))
-    assert (isinstance(cluster.answer_to(1), m.AdminError), cluster.state.backups) == (True, {})
 
 
 def test_time_of_each_kind_is_stored_and_replaces_a_later_one() -> None:

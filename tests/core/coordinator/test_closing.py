@@ -7,8 +7,6 @@ import pytest
 
 from tests.core.coordinator.fake_cluster import RANGE, FakeCluster, Group, create, serving_cluster, status_of
 from tests.core.coordinator.lost_map import lose_map
-from zkv.core.coordinator.admin.stated_protocols import stated_protocols
-from zkv.core.coordinator.state.state import encode_command
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.drops import ClosedShards, ForceDrop
@@ -49,15 +47,6 @@ def drop(cluster: FakeCluster) -> Message:
 
 def deletions(cluster: FakeCluster) -> set[type]:
     return {type(order) for name in cluster.nodes for order in cluster.orders_to(name, m.DropShard)}
-
-
-def use_stated_protocols(cluster: FakeCluster, **coordinators: int) -> None:
-    """As the leading coordinator does it. `coordinators`: what the other ones have stated."""
-    others = {f"coordinator {name}": protocol for name, protocol in coordinators.items()}
-    connections = cluster.coordinator.liveness.connections
-    cluster.coordinator.requests.cluster_protocol.stated = lambda: (
-        stated_protocols(cluster.state, connections, {}, "c1") | others
-    )
 
 
 def test_the_drop_waits_for_a_commit_record_however_long_and_names_it() -> None:
@@ -201,39 +190,14 @@ def test_shards_without_any_disk_have_nothing_to_wait_for() -> None:
     assert isinstance(drop(cluster), m.AdminOk)
 
 
-def test_the_protocol_of_a_node_that_is_down_is_known_after_a_restart_of_the_coordinator() -> None:
-    cluster = FakeCluster(*NODES)
-    use_stated_protocols(cluster)
-    cluster.run_until(lambda: cluster.serves("default"))
-    group = commit(with_tables(cluster))
+def test_a_shard_is_closed_while_a_member_is_down_since_before_a_restart_of_the_coordinator() -> None:
+    cluster = with_tables(serving_cluster(*NODES))
+    group = commit(cluster)
     cluster.kill("n3")
     cluster.start_coordinator()
-    use_stated_protocols(cluster)
     cluster.run(2_000)
     assert "1 committed transaction" in drop(cluster).what
     assert group.is_closed
-
-
-def test_a_shard_is_not_closed_while_the_version_of_a_member_is_unknown() -> None:
-    cluster = with_tables(serving_cluster(*NODES))
-    cluster.kill("n3")
-    cluster.start_coordinator()
-    cluster.state.protocol = 0  # as release 0.4.0 records it beside a node of protocol 4
-    use_stated_protocols(cluster)
-    cluster.run(2_000)
-    assert "(the version of n3 is unknown)" in drop(cluster).what
-    assert [name for name in NODES if cluster.orders_to(name, m.CloseShard)] == []
-    cluster.restart("n3")
-    cluster.run_until(lambda: not cluster.shards_of("staging"))
-
-
-def test_no_command_has_fields_that_another_coordinator_may_not_know() -> None:
-    cluster = FakeCluster(*NODES)
-    use_stated_protocols(cluster, c2=0)
-    cluster.run_until(lambda: cluster.serves("default"))
-    answer = drop(with_tables(cluster))
-    assert (answer.effect, "the version of coordinator c2 is unknown" in answer.what) == (EFFECT_NONE, True)
-    assert max(len(msgspec.msgpack.decode(encode_command(command))) for command in cluster.commands) <= 23
 
 
 def test_the_replicas_of_a_table_are_repaired_while_its_drop_waits() -> None:

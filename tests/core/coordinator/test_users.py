@@ -9,7 +9,7 @@ from zkv import limits
 from zkv.core.access.rules import AccessPolicy, AccessRules, Right
 from zkv.core.access.scram import ClientLogin, make_verifier
 from zkv.core.coordinator.admin.users import PUBLISH_MS
-from zkv.core.coordinator.state.state import CoordinatorState, decode_command, encode, encode_command
+from zkv.core.coordinator.state.state import CoordinatorState, decode_command, encode
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import (
@@ -133,13 +133,11 @@ def test_without_a_leader_a_coordinator_accepts_a_login_but_refuses_none(cluster
         assert reply == NotLeader(7, "")
 
 
-def test_the_policy_survives_a_restart_and_old_coordinators_read_other_commands(cluster: FakeCluster) -> None:
+def test_the_policy_survives_a_restart(cluster: FakeCluster) -> None:
     change(cluster, GRANT, ANN)
     assert CoordinatorState.load(cluster.rows).access == cluster.state.access != AccessPolicy()
-    before, after = cluster.commands[0], cluster.commands[-1]
-    assert after.access is not None
-    assert (decode_command(encode_command(before)), decode_command(encode_command(after))) == (before, after)
-    assert len(encode_command(before)) == len(encode(before)) - 11, "without the fields of protocols 4 to 7"
+    assert cluster.commands[-1].access is not None
+    assert decode_command(encode(cluster.commands[-1])) == cluster.commands[-1]
 
 
 def test_a_recovered_map_has_the_newest_policy_of_the_nodes(cluster: FakeCluster) -> None:

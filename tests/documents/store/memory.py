@@ -41,7 +41,6 @@ from zkv.core.client.transactions.snapshot_requests import (
     SnapshotRequest,
 )
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
-from zkv.core.protocol.tenants import MayCreateTenants
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,
     CheckRange,
@@ -202,8 +201,6 @@ class MemoryStore:
 
     def administer(self, command: object) -> Any:
         """The coordinator's answer."""
-        if isinstance(command, MayCreateTenants):
-            return None
         if isinstance(command, SpreadRequest):
             return SpreadAnswer(0, True)
         if command is None:

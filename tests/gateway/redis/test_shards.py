@@ -190,7 +190,6 @@ def test_watch_sees_a_plain_set_and_a_del_but_no_flush_of_an_absent_key(on_shard
 @pytest.mark.interpreted
 def test_one_pass_of_the_sweeper_leaves_only_the_rows_of_keys(on_shards, loop, monkeypatch):
     one, _, client, table = on_shards
-    monkeypatch.setattr("zkv.gateway.redis.engine.sweeper._RESTORE_S", 0)
     for name, value in {"SWEEP_KEYS_MAX": 0, "WATCH_S": 0, "SCAN_ROWS_MAX": 3, "DELETED_PAGES_MAX": 1}.items():
         monkeypatch.setattr(limits, name, value)
 
@@ -284,7 +283,6 @@ def test_a_key_is_right_across_a_cut_and_a_rename(on_shards, loop, monkeypatch):
         "DELETED_PAGES_MAX": 1,
     }.items():
         monkeypatch.setattr(limits, name, value)
-    monkeypatch.setattr("zkv.gateway.redis.engine.sweeper._RESTORE_S", 0)
 
     async def check(key):
         async with repeated(lambda number: one("LMOVE", key, key, "LEFT", "RIGHT")):

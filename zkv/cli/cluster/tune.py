@@ -11,7 +11,6 @@ from zkv.cli.cluster.status import load_cluster_state
 from zkv.cli.render import print_json, show_fields
 from zkv.cli.units import duration_option, size_option
 from zkv.core.client import admin
-from zkv.core.client.request import AdminRequest
 from zkv.core.protocol import settings as s
 from zkv.errors import InvalidRequest
 
@@ -64,7 +63,6 @@ def tune(
     gather: Annotated[
         Literal["on", "off"] | None, typer.Option(help="Move leaders to one of the nodes that compete for cores.")
     ] = None,
-    spread: Annotated[Literal["on"] | None, typer.Option(help="Always on.")] = None,
     scrub: ScrubOption = None,
     scrub_every: ScrubEveryOption = None,
     election: ElectionOption = None,
@@ -100,16 +98,9 @@ def tune(
         s.ELECTION_MS: election,
         s.HISTORY_BYTES: history,
     }
-    requests = [admin.set_settings(wanted)] if any(value is not None for value in wanted.values()) else []
-    if spread is not None:
-        requests.append(admin.finish_upgrade())
-    _apply(requests, address, timeout, as_json=as_json)
-
-
-def _apply(requests: list[AdminRequest[None]], address: str, timeout: float, *, as_json: bool) -> None:
     with o.connected(address, timeout) as client:
-        for request in requests:
-            client.ask(request).result()
+        if any(value is not None for value in wanted.values()):
+            client.ask(admin.set_settings(wanted)).result()
         row = _tuning_of(client)
     if as_json:
         print_json(row)
@@ -129,7 +120,7 @@ def _tuning_of(client: zkv.Client) -> dict[str, object]:
             row[name.removesuffix("_ms") + "_s"] = None if value is None else value / 1_000
         else:
             row[name] = value
-    return row | {"spread": _SWITCH_TEXTS[state.threshold("spreads")]}
+    return row
 
 
 def _is_on(text: str | None) -> bool | None:

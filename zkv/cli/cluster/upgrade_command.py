@@ -6,7 +6,6 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.status import load_whole_state
 from zkv.cli.render import print_json
-from zkv.core.client import admin
 from zkv.monitoring.upgrade_release_checks import require_release
 
 app = typer.Typer(help="Finish an upgrade of the cluster.", no_args_is_help=True)
@@ -24,9 +23,7 @@ def finish(
     Example: zkv upgrade finish
     """
     with o.connected(address, timeout) as client:
-        state = load_whole_state(client)
-        require_release(state, zkv.__version__)
-        client.ask(admin.finish_upgrade()).result()
+        require_release(load_whole_state(client), zkv.__version__)
     if as_json:
         print_json({"finished": True, "enabled": []})
     else:

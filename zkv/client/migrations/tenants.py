@@ -28,7 +28,7 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import CATALOGUE_ABSENT
 from zkv.documents.store.reading.intercepted_requests import with_answers, with_requests
 from zkv.documents.store.reading.unchecked_requests import Probing
-from zkv.errors import AccessDeniedError, Conflict, NoSuchTable, NoSuchTenant, ZkvError
+from zkv.errors import Conflict, NoSuchTable, NoSuchTenant, ZkvError
 
 T = TypeVar("T")
 TENANTS_AT_ONCE = 32  # with more, a writer is more likely to interfere
@@ -86,10 +86,6 @@ class TenantsRun:
         try:
             return (yield ops.get(upkeep.app_key(self.app), table=apps.TABLE)) is not None
         except NoSuchTable:
-            return False
-        except AccessDeniedError:  # a node of release 0.7.0 does not know that row
-            if self.collections:
-                raise
             return False
 
     def _migrate(self, some: Sequence[Tenant]) -> Steps[None]:

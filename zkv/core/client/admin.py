@@ -18,9 +18,8 @@ from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.load import LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota, WhenFull
-from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadAnswer, SpreadRequest
+from zkv.core.protocol.spreading import CutGroup, SpreadAnswer, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
-from zkv.core.protocol.tenants import MayCreateTenants
 from zkv.core.shardmap.creation_options import with_options
 from zkv.core.shardmap.database_drops import DatabaseLook
 from zkv.core.shardmap.messages import MapSnapshot, Name, Partitioner
@@ -176,19 +175,9 @@ def set_scrub(bytes_per_s: int | None, every_s: int | None) -> AdminRequest[None
     return set_settings({s.SCRUB_RATE: bytes_per_s, s.SCRUB_EVERY_S: every_s})
 
 
-def finish_upgrade() -> AdminRequest[None]:
-    """Confirm that all features are enabled. The coordinators enable them by themselves."""
-    return AdminRequest(AllowSpreading(0))
-
-
 def spreading(name: str = "") -> AdminRequest[SpreadAnswer]:
-    """Read whether key groups may be cut, and the sizes of the shards of the table `name`."""
+    """Read the sizes of the shards of the table `name`."""
     return AdminRequest(SpreadRequest(0, name))
-
-
-def require_tenants() -> AdminRequest[None]:
-    """Raise NotPossible unless all nodes and coordinators know the rows of tenants."""
-    return AdminRequest(MayCreateTenants(0))
 
 
 def cut_group(name: str, at: Bytes) -> AdminRequest[None]:

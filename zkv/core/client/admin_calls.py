@@ -22,13 +22,11 @@ from zkv.core.protocol.access_messages import (
     PolicyRequest,
     RatesPolicyRequest,
 )
-from zkv.core.protocol.backups import FAILURES, RecordBackup
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
 from zkv.core.protocol.settings import SETTINGS, SetSettings
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging
-from zkv.core.protocol.tenants import MayCreateTenants
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
 from zkv.core.shardmap.messages import NodeState
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
@@ -457,14 +455,8 @@ def _feature_of(command: AdminCommand) -> features.Feature | None:
     """Return the newest feature that the command needs of its coordinator, if any."""
     if isinstance(command, SetSettings):
         return max([SETTINGS[name].feature for name in command.settings], default=None)
-    if isinstance(command, RecordBackup):
-        return FAILURES.get(command.kind)
-    if isinstance(command, MayCreateTenants):
-        return features.TENANTS
     return None
 
 
 def _changes(command: AdminCommand | None) -> bool:
-    return command is not None and not isinstance(
-        command, QuotaRequest | SpreadRequest | RenewStaging | MayCreateTenants
-    )
+    return command is not None and not isinstance(command, QuotaRequest | SpreadRequest | RenewStaging)

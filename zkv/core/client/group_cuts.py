@@ -27,7 +27,7 @@ def shards_of(shard_map: MapSnapshot, table: str) -> list[ShardDescriptor]:
 def keys_to_cut_at(table: str, delimiter: bytes) -> Steps[list[bytes]]:
     """Return a key at which to cut each key group of the table that is too large for one shard.
 
-    That key is the second of its key group, and scans find it. The list is empty if the coordinator allows no cuts.
+    That key is the second of its key group, and scans find it.
     """
     answer: SpreadAnswer = yield admin.spreading(table)
     sizes = {size.shard: size.bytes for size in answer.shards if size.oversized_group}

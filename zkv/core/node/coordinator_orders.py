@@ -39,7 +39,6 @@ class CoordinatorOrders:
         self._grants = grants
         self._closer = closer
         self._last_resort = last_resort
-        self._transactions = transactions
         self._last_line: dict[ShardId, str] = {}  # the last log line about the members of each shard
 
     def execute(self, command: m.NodeCommand) -> str:
@@ -99,13 +98,12 @@ class CoordinatorOrders:
         return f"shard {message.shard}: replica {message.target} was removed from its group and deleted"
 
     def _must_stay(self, command: m.DropShard) -> bool:
-        """Whether the replica's deletion must wait for a merge's outcome, commit records or leases of caches.
+        """Whether the replica's deletion must wait for a merge's outcome or for leases of caches.
 
-        All three checks run, because each also starts the work that ends its wait, such as revoking leases.
+        Both checks run, because each also starts the work that ends its wait, such as revoking leases.
         """
         replica = command.replica
-        has_commits = not isinstance(command, m.DropClosedShard) and self._transactions.delays_legacy_drop(replica)
-        return any([self._merges.awaits_outcome(replica), has_commits, self._grants.delays_drop(replica)])
+        return any([self._merges.awaits_outcome(replica), self._grants.delays_drop(replica)])
 
     def _drop(self, command: m.DropShard) -> str:
         """Delete a replica of a dropped table, unless it is installing a snapshot.

@@ -23,20 +23,25 @@ class Feature(NamedTuple):
     text: str
 
 
-BACKUP_FAILURES: Final = Feature(8, "the record of a failed backup")
 RESTORED_BLOCKS: Final = Feature(8, "a block of restored rows")
 COMMIT_TIMES: Final = Feature(8, "the times of commits")
-BACKUP_JOB_FAILURES: Final = Feature(9, "the record of a failed job of `zkv backup`")
-TENANTS: Final = Feature(9, "a tenant")
 
 # Clients before it send ReadGroup, GetWithTtl, ScanGroup, ReadChanges and SnapshotPage. Delete these as messages, with
 # IN_PIECES, `in_pieces` and KnowsHeaders.
 HEADER_READS: Final = Feature(10, "reads that always accept the header of a large value")
 
+# Clients before it send MayCreateTenants before their first new tenant. Delete that message.
+TENANTS_UNASKED: Final = Feature(10, "the creation of tenants without a question to the coordinator")
 
-def older_process(feature: Feature) -> str:
-    """Return why a feature waits until all nodes and coordinators have its protocol."""
-    return f"{feature.text} needs protocol {feature.since} on all nodes and coordinators: finish the upgrade first"
+# Before it, `zkv upgrade finish` and `zkv tune --spread on` send AllowSpreading. Delete that message.
+UPGRADE_UNCONFIRMED: Final = Feature(10, "the end of an upgrade without a request to the coordinator")
+
+# Before it, `zkv tune` reads the key `spreads` in the coordinator's status. Delete that key.
+TUNE_WITHOUT_SPREAD: Final = Feature(10, "settings without the switch `spread`")
+
+# Nodes before it delay a DropShard by up to 5 s if the replica has commit records. Send DropShard in place of
+# DropClosedShard, which nodes must then accept for one more release.
+PROMPT_DROPS: Final = Feature(10, "the deletion of a replica without a wait for its commit records")
 
 
 def older_coordinator(feature: Feature) -> str:

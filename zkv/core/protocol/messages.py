@@ -434,10 +434,7 @@ class CloseShard(Message, tag=220, frozen=True, gc=False):
 
 
 class DropClosedShard(DropShard, tag=221, frozen=True, gc=False):
-    """Coordinator to node: delete a replica of a closed shard at once, also if it still has commit records.
-
-    The shard needs none of them any more. Protocol version 5.
-    """
+    """Coordinator to node: as DropShard, for a replica of a closed shard. See `features.PROMPT_DROPS`."""
 
 
 class ChangeMember(Message, tag=67, frozen=True, gc=False):

@@ -6,13 +6,13 @@ from zkv.ids import ShardId
 
 
 class AllowSpreading(Message, tag=180, frozen=True, gc=False):
-    """Client to coordinator: finish an upgrade. The coordinator only confirms it."""
+    """Client to coordinator: a request that only gets AdminOk. See `features.UPGRADE_UNCONFIRMED`."""
 
     id: int
 
 
 class SpreadRequest(Message, tag=181, frozen=True, gc=False):
-    """Client to coordinator: ask whether key groups may be cut, and for the shard sizes of the table `name`.
+    """Client to coordinator: ask for the shard sizes of the table `name`.
 
     With an empty `name`, the SpreadAnswer has no sizes.
     """
@@ -33,7 +33,7 @@ class ShardSize(Message, frozen=True, gc=False):
 
 
 class SpreadAnswer(Message, tag=182, frozen=True, gc=False):
-    """Reply to SpreadRequest. `is_on` is always true; clients of protocol 7 cut no key group without it.
+    """Reply to SpreadRequest. `is_on` is always true.
 
     `shards` has the table's shards whose leader has reported a size.
     """

@@ -1,4 +1,4 @@
-"""The messages about tenants. Protocol version 9."""
+"""The messages about tenants."""
 
 from typing import Annotated, NamedTuple
 
@@ -10,7 +10,7 @@ from zkv.core.protocol.messages import StatsRequest
 
 
 class MayCreateTenants(Message, tag=253, frozen=True, gc=False):
-    """Client to coordinator: whether all nodes know the rows of tenants. The reply is AdminOk, or AdminError."""
+    """Client to coordinator: a question that always gets AdminOk. See `features.TENANTS_UNASKED`."""
 
     id: int
 

@@ -24,8 +24,6 @@ from zkv.client.aio import AsyncClient
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.scan import VersionedRow
 from zkv.documents.store.layout.keys import (
-    GATEWAY_FOLLOWS_POINTERS,
-    GATEWAY_KNOWS_TIMES,
     GATEWAY_LIST,
     GATEWAY_MARK,
     GATEWAY_MEMBERS,
@@ -111,7 +109,7 @@ class ReplicaSet:
         self.number = int.from_bytes(machine.token_bytes(8), "big")
         self.has_others = True  # whether another gateway runs, or the rows have not been read yet
         self.on_join: Callable[[set[int]], None] | None = None
-        name = GATEWAY_FOLLOWS_POINTERS + GATEWAY_KNOWS_TIMES + GATEWAY_MARK + b"%016x" % self.number
+        name = GATEWAY_MARK + b"%016x" % self.number
         rows = {GATEWAY_MEMBERS + name: addresses, GATEWAY_ROUTERS + name: routers}
         values = {key: " ".join(some).encode() for key, some in rows.items() if some}
         self._own_keys = {_PRIMARY, *rows}

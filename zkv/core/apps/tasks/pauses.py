@@ -34,8 +34,8 @@ def is_paused(rows: TaskRows) -> Steps[bool]:
 def open_to_tenants(rows: TaskRows) -> Steps[None]:
     """Record that the partitions can have this queue of an app, and give them its pause.
 
-    Producers and workers call this before they use a partition. Workers repeat it, because release 0.7.0 changes only
-    the pause of the app's own queue.
+    Producers and workers call this before they use a partition. Workers repeat it, because a restore of the app can
+    delete the record while they run.
     """
     while True:
         transaction = TransactionBuffer()

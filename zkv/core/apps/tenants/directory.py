@@ -4,7 +4,6 @@ from typing import NamedTuple
 
 from zkv.core.apps.queues.settings import Surroundings
 from zkv.core.apps.tenants.tenant import KnownTenants, Tenant
-from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.scan import Scan
@@ -27,13 +26,6 @@ class Listed(NamedTuple):
 def new_record(around: Surroundings) -> tenants.Record:
     """Return the row of a new tenant, with an id that no other one has had."""
     return tenants.Record(around.token_bytes(tenants.ID_DIGITS // 2).hex(), around.wall_ms())
-
-
-def require_support(known: KnownTenants) -> Steps[None]:
-    """Raise NotPossible while a node lacks the protocol of tenants. This must precede each new tenant row."""
-    if not known.may_create:
-        yield admin.require_tenants()
-        known.may_create = True
 
 
 def announce(app: str) -> Steps[None]:

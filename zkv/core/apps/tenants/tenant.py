@@ -23,7 +23,6 @@ class KnownTenants:
     """The tenant rows that a client has read last, by their keys."""
 
     def __init__(self) -> None:
-        self.may_create = False  # all nodes have had the protocol of tenants
         self._rows: dict[bytes, ReadValue] = {}
 
     def get(self, key: bytes) -> ReadValue | None:

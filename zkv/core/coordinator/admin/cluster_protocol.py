@@ -10,10 +10,7 @@ from collections.abc import Callable, Collection, Mapping
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.protocol import features, versions
-from zkv.core.protocol.messages import AdminError, AdminOk
-from zkv.core.protocol.tenants import MayCreateTenants
-from zkv.core.shard.commands import EFFECT_NONE
+from zkv.core.protocol import versions
 from zkv.ids import NodeId
 
 
@@ -41,13 +38,7 @@ class ClusterProtocol:
         """
         changeset.put_protocol(self._wanted([info.node for info in changeset.nodes()]))
 
-    def answer(self, question: MayCreateTenants) -> AdminOk | AdminError:
-        """Say whether each process has stated the protocol of tenants. An older node would misjudge their rows."""
-        if self._wanted(self._state.map.nodes) >= features.TENANTS.since:
-            return AdminOk(question.id, self._state.map.version)
-        return AdminError(question.id, "NotPossible", features.older_process(features.TENANTS), EFFECT_NONE)
-
-    def of_coordinators(self) -> dict[str, int]:
+    def _of_coordinators(self) -> dict[str, int]:
         """Return the protocol that each other coordinator has stated.
 
         One that has stated none gets the protocol that is recorded for the whole cluster, or 0 if none is recorded.
@@ -56,7 +47,7 @@ class ClusterProtocol:
         return {name: stated[name] or self._state.protocol for name in stated if name.startswith("coordinator ")}
 
     def _wanted(self, nodes: Collection[NodeId]) -> int:
-        if not nodes or not all(self.of_coordinators().values()):
+        if not nodes or not all(self._of_coordinators().values()):
             return self._state.protocol
         oldest = min([self._liveness.protocol_of(node, self._state.protocol) for node in nodes])
-        return min([oldest, versions.PROTOCOL_VERSION, *self.of_coordinators().values()])
+        return min([oldest, versions.PROTOCOL_VERSION, *self._of_coordinators().values()])

@@ -8,7 +8,6 @@ from typing import Final
 
 from msgspec import structs
 
-from zkv.core.coordinator.admin.cluster_protocol import ClusterProtocol
 from zkv.core.coordinator.admin.first_versions import FirstVersions
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.admin.tables import ADMIN_WAIT_MS, dropping_tables, is_being_dropped
@@ -20,7 +19,6 @@ from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.messages import AdminError, AdminOk, DropTable, DropTableById
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.descriptor import ShardState
-from zkv.core.shardmap.messages import TableInfo
 from zkv.core.staged_names import final_name, is_switching
 from zkv.ids import TableId
 
@@ -43,13 +41,11 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
         closings: TableClosings,
         deletions: TableDrops,
         first_versions: FirstVersions,
-        protocol: ClusterProtocol,
     ) -> None:
         super().__init__(state)
         self._closings = closings
         self._deletions = deletions
         self._first_versions = first_versions
-        self._protocol = protocol
 
     def apply_to(self, changeset: Changeset) -> None:
         """Begin the requested drops, and write the next step of each running drop into the changeset.
@@ -64,9 +60,9 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
             if isinstance(pending.request, ForceDrop):
                 self._begin_deletion(changeset, table)
             elif not is_being_dropped(self._state, table):
-                self._begin(changeset, table)
+                changeset.close_table(table)
         for table in self._closings.forgotten_tables():
-            self._begin(changeset, table)
+            changeset.close_table(table)
         for table in self._closings.tables():
             if self._closings.is_finished(table):
                 self._begin_deletion(changeset, table)
@@ -78,11 +74,6 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
         tables = [table for table in closings.tables() if closings.waited_ms(table) >= REPORTED_WAIT_MS]
         reasons = {self._state.map.tables[table].name: closings.wait_reason(table) for table in tables}
         return {name: reason for name, reason in reasons.items() if reason}
-
-    def _begin(self, changeset: Changeset, table: TableId) -> None:
-        """Begin to close the table's shards. Do nothing yet while the protocol of a coordinator is unknown."""
-        if all(self._protocol.of_coordinators().values()):
-            changeset.close_table(table)
 
     def _begin_deletion(self, changeset: Changeset, table: TableId) -> None:
         shards = self._state.map.shards_of(table)
@@ -136,9 +127,9 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
             return AdminError(request.id, "NotPossible", what, EFFECT_NONE)
         if isinstance(request, DropTableById) and not request.table_id:
             return AdminOk(request.id, self._state.map.version)
-        if not is_being_dropped(self._state, table.table):
-            return self._result_before_beginning(pending, table)
         pending.plan = table.table
+        if not is_being_dropped(self._state, table.table):
+            return None
         waited_ms = now_ms - pending.since_ms
         if table.table in self._closings.tables():
             reason = self._closings.wait_reason(table.table) if waited_ms >= REPORTED_WAIT_MS else ""
@@ -153,20 +144,6 @@ class DropRequests(PendingRequests[DropTable | ForceDrop]):
         if waited_ms >= ADMIN_WAIT_MS:
             what = f"table {request.name} was dropped, but some replicas are not deleted yet"
             return AdminError(request.id, "Timeout", what, EFFECT_DONE)
-        return None
-
-    def _result_before_beginning(self, pending: _Pending, table: TableInfo) -> AdminReply | None:
-        """Accept the request by setting its `plan`, and return None.
-
-        Return Unavailable instead if the first step of the drop depends on the unknown protocol of a coordinator.
-        """
-        protocols = self._protocol.of_coordinators()
-        unknown = sorted(name for name, protocol in protocols.items() if not protocol)
-        if unknown:
-            what = f"table {table.name} cannot be dropped while the version of {', '.join(unknown)} is unknown"
-            effect = EFFECT_UNKNOWN if pending.plan else EFFECT_NONE
-            return AdminError(pending.request.id, "Unavailable", f"{what}: start or remove it first", effect)
-        pending.plan = table.table
         return None
 
     def _forced_result(self, pending: _Pending, request: ForceDrop) -> AdminReply | None:

@@ -57,7 +57,7 @@ class AdminRequests:
         first_versions = FirstVersions(state, liveness)
         self.cluster_protocol = ClusterProtocol(state, liveness)
         self.tables = TableRequests(state, first_versions)
-        self.drops = DropRequests(state, dispatcher.closings, dispatcher.drops, first_versions, self.cluster_protocol)
+        self.drops = DropRequests(state, dispatcher.closings, dispatcher.drops, first_versions)
         self.switches = SwitchRequests(state, self.drops, dispatcher.reports)
         self.splits = SplitRequests(state)
         self.merges = MergeRequests(state)

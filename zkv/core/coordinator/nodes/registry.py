@@ -19,7 +19,6 @@ from zkv.core.log_lines import warning
 from zkv.core.message import Message
 from zkv.core.protocol import versions
 from zkv.core.protocol.addresses import invalid_advertise_address
-from zkv.core.protocol.features import COMMIT_TIMES
 from zkv.core.protocol.messages import (
     HeartbeatAck,
     NodeHeartbeat,
@@ -216,8 +215,6 @@ class NodeRegistry:
         time, now_ms = self._time, self._liveness.now_ms
         time.record(alive.node, alive.clock, now_ms)
         time.follow(alive.time, now_ms)
-        if self._state.protocol < COMMIT_TIMES.since:
-            return HeartbeatAck(alive.number, known=True)
         if time.is_due(now_ms):
             time.decide(reading_in(self.read_clock()), self._state.map.nodes, now_ms)
         return HeartbeatAck(alive.number, known=True, wall_ms=time.wall_ms(now_ms), time=time.highest)

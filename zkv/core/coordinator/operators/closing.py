@@ -25,7 +25,7 @@ from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
 from zkv.core.shard.transactions.records import Participant
 from zkv.core.shardmap.lost_disks import is_lost, needs_recovery
 from zkv.core.shardmap.shard_map import is_live
-from zkv.ids import NodeId, ReplicaId, ShardId, TableId
+from zkv.ids import ReplicaId, ShardId, TableId
 
 _NAMED_MAX: Final = 5  # shards whose wait is described
 
@@ -89,23 +89,19 @@ class TableClosings:
         return not self._awaited_by_table()[table]
 
     def orders(self) -> Iterator[tuple[Member, CloseShard]]:
-        """Yield a CloseShard command, with its receiver, for each awaited shard that `can_close` and has not reported.
+        """Yield a CloseShard command, with its receiver, for each awaited shard that has not reported.
 
         The receiver is the leader, if one is known. If the shard has lost its majority, it is each remaining voter that
         may have commit records.
         """
         shard_map = self._state.map
         awaited = [shards.values() for shards in self._awaited_by_table().values()]
-        for info in filter(self.can_close, chain.from_iterable(awaited)):
+        for info in chain.from_iterable(awaited):
             if needs_recovery(shard_map, info):
                 unknown = [voter for voter in self._voters_left(info) if voter.replica not in self._without_commits]
                 yield from [(voter, CloseShard(info.shard, has_lost_majority=True)) for voter in unknown]
             elif self._report_of(info) is None and (leader := info.leader_member()) is not None:
                 yield leader, CloseShard(info.shard)
-
-    def can_close(self, info: ShardDescriptor) -> bool:
-        """Whether each member of the shard is known to understand the CLOSE entry (rule 16)."""
-        return all(self._protocols(info).values())
 
     def wait_reason(self, table: TableId) -> str:
         """Return a text that says why the first few awaited shards hold up the table's drop. Empty: none does."""
@@ -172,20 +168,13 @@ class TableClosings:
             return report
         return structs.replace(report, commits=report.commits if awaited else 0, awaited=awaited)
 
-    def _protocols(self, info: ShardDescriptor) -> dict[NodeId, int]:
-        """The protocol of each node that may have a replica of the shard. 0: it is unknown."""
-        nodes = [member.node for member in members_of(info) if not is_lost(self._state.map, member)]
-        return {node: self._liveness.protocol_of(node, self._state.protocol) for node in nodes}
-
     def _shard_reason(self, info: ShardDescriptor) -> str:
         report = self._report_of(info)
         if report is not None:
             count = "1 committed transaction" if report.commits == 1 else f"{report.commits} committed transactions"
             places = dict.fromkeys([self._place_of(participant) for participant in report.awaited[:AWAITED_MAX]])
             return f"shard {info.shard} has {count} with writes that are not yet applied in {' and '.join(places)}"
-        unknown = sorted(node for node, protocol in self._protocols(info).items() if not protocol)
-        cause = f" (the version of {', '.join(unknown)} is unknown)" if unknown else self._outage(info)
-        return f"shard {info.shard}{cause} has not reported whether it has committed transactions"
+        return f"shard {info.shard}{self._outage(info)} has not reported whether it has committed transactions"
 
     def _place_of(self, participant: Participant) -> str:
         name = self._state.map.tables[participant.table].name

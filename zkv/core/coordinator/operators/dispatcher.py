@@ -113,11 +113,9 @@ class OrderDispatcher:
         return ((member.node, order) for member, order in self.closings.orders() if self.is_live(member))
 
     def _deletions(self, info: ShardDescriptor) -> Iterator[tuple[NodeId, NodeCommand]]:
-        was_closed = info.table in self._state.closed_tables and self.closings.can_close(info)
-        order = DropClosedShard if was_closed else DropShard
         for member in members_of(info):
             if self.is_live(member) and member.replica not in self.drops.deleted:
-                yield member.node, order(member.incarnation, info.shard, member.replica)
+                yield member.node, DropClosedShard(member.incarnation, info.shard, member.replica)
 
     def _replica_changes(self) -> Iterator[tuple[NodeId, NodeCommand]]:
         """Yield the next step of each runnable plan: one membership change of a shard at a time."""

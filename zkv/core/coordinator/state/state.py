@@ -46,11 +46,9 @@ _ACCESS: Final = b"ca"
 _VERSION_FLOOR: Final = b"cv"
 _QUOTAS: Final = b"ck"
 _LEADER_ZONES: Final = b"ci"
-_SPREADS: Final = b"cr"  # releases up to 0.6.0 store this flag, and nothing depends on it
 _BACKUPS: Final = b"cz"
 _PROTOCOL: Final = b"cf"
 _CLOSED_TABLES: Final = b"cd"
-_ADDED_FIELDS: Final = (1, 3, 2, 5)  # how many of the last fields of MapCommand came with protocols 7, 6, 5 and 4
 _START, _END = b"c", b"d"
 DROPPED_SETTINGS_MAX: Final = 256  # creation requests of dropped tables, kept to recognise a late retry
 
@@ -112,7 +110,7 @@ class MapCommand(Message, frozen=True, gc=False):
     version_floor: int | None = None
     quotas: Quotas | None = None
     gathers: bool | None = None
-    spreads: bool | None = None
+    spreads: bool | None = None  # Nothing reads this field, but stored entries have its position.
     backups: BackupTimes | None = None
     protocol: int | None = None
     closed_tables: tuple[TableId, ...] | None = None
@@ -149,16 +147,6 @@ _quotas = msgspec.msgpack.Decoder(Quotas)
 _backups = msgspec.msgpack.Decoder(BackupTimes)
 _closed_tables = msgspec.msgpack.Decoder(tuple[TableId, ...])
 _access = msgspec.msgpack.Decoder(AccessPolicy)
-
-
-def encode_command(command: MapCommand) -> bytes:
-    """Encode a log entry. The unused fields of newer protocols are left out, so older coordinators can decode it."""
-    fields = msgspec.structs.astuple(command)
-    for added in _ADDED_FIELDS:
-        if any(field is not None for field in fields[-added:]):
-            break
-        fields = fields[:-added]
-    return encode(fields)
 
 
 def decode_command(payload: bytes) -> MapCommand:
@@ -222,7 +210,7 @@ class CoordinatorState:
                     state.quotas = _quotas.decode(value)
                 case b"ci":
                     state.leader_zones = msgspec.msgpack.decode(value, type=dict[str, str])
-                case b"cr":
+                case b"cr":  # This row holds a flag on which nothing depends.
                     pass
                 case b"cz":
                     state.backups = _backups.decode(value)
@@ -409,8 +397,6 @@ class CoordinatorState:
             changes[_LEADER_ZONES] = encode(command.leader_zones)
         if command.backups is not None:
             changes[_BACKUPS] = encode(command.backups)
-        if command.spreads:
-            changes[_SPREADS] = b"\1"
         if command.access is not None:
             changes[_ACCESS] = encode(command.access)
         if command.version_floor is not None:

@@ -1,6 +1,6 @@
 """The form of the chosen settings in the coordinators' rows and log entries.
 
-A setting has a row of its own with a number, and travels in `MapCommand.chosen`. The settings of protocol 6 keep their
+A setting has a row of its own with a number, and travels in `MapCommand.chosen`. Some settings have their
 own fields of MapCommand, and some of them share a row. Those of MAP_ROW are stored with the map, and not here.
 """
 

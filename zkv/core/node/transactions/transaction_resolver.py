@@ -24,7 +24,7 @@ from zkv.core.raft.replica import ReadState, ReadTicket, Role
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import Outcome, TransactionId, parts_ms
 from zkv.core.shard.transactions.resolution import outcome_of
-from zkv.ids import NodeId, ReplicaId, ShardId
+from zkv.ids import NodeId, ShardId
 
 # Locks older than this are ended by a question to the commit shard. The commit shard stores its abort, so a late commit
 # fails (rule 26). Without its reply, the locks stay.
@@ -33,7 +33,6 @@ REPEAT_MS: Final = 100  # until a message without an effect is sent again
 _SCAN_MS: Final = 100  # how often all replicas are checked for transactions
 _TURN_MS: Final = 5
 _NOTICES_MAX: Final = 128  # of one transaction at a time; the other participants follow when these are released
-_LEGACY_DROP_MS: Final = 5_000
 
 
 class _RecordKey(NamedTuple):
@@ -73,7 +72,6 @@ class TransactionResolver:
         self._sent: set[_RecordKey] = set()  # at least one message about it was sent
         self._parts: dict[_RecordKey, int] = {}  # how many the shard had at the last look
         self._confirmations: list[_Confirmation] = []
-        self._drops: dict[ReplicaId, int] = {}  # until when the deletion of a replica is delayed
         self._scan_at_ms = 0
 
     def next_ms(self) -> int:
@@ -111,18 +109,6 @@ class TransactionResolver:
                 self._resolutions.decided(shard, transaction, is_committed)
         self._resolutions.propose()
         self._sender.send()
-
-    def delays_legacy_drop(self, replica: ReplicaId) -> bool:
-        """Whether a replica must stay for now, because it has commit records and its shard was not closed.
-
-        A coordinator of protocol 5 closes no shard beside a process of protocol 4 (rule 38). The other replicas then
-        delete themselves, and the records cannot end without a majority. So this wait must be limited.
-        """
-        hosted = self._host.lifecycle.replica(replica)
-        if hosted is None or hosted.machine is None or not hosted.machine.transactions.commits:
-            self._drops.pop(replica, None)
-            return False
-        return self._host.now_ms < self._drops.setdefault(replica, self._host.now_ms + _LEGACY_DROP_MS)
 
     def receive(self, message: TransactionStatus, sender: NodeId) -> None:
         """Handle a message of another node, or of this one."""

@@ -23,7 +23,7 @@ from zkv.documents.store.operations import housekeeping, tenant_upkeep
 from zkv.documents.store.operations.database_garbage import DatabaseGarbage
 from zkv.documents.store.operations.expiry_schedule import ExpirySchedule
 from zkv.documents.store.operations.ttl_indexes import collections_with_ttl
-from zkv.errors import AccessDeniedError, NoSuchTable, OutOfDiskSpace
+from zkv.errors import NoSuchTable, OutOfDiskSpace
 
 _EXPIRY_LANES: Final = 8  # duties that share the partitions, so that their round trips overlap
 
@@ -127,10 +127,8 @@ def apps_with_tenants(app: str | None = None) -> Steps[list[str]]:
     if app is None:
         keys = [key for key, _, _ in (yield from rows_with_prefix(upkeep.APPS_WITH_TENANTS))]
         return [name for key in keys if (name := upkeep.app_in(key))]
-    with suppress(AccessDeniedError):  # a node of release 0.7.0 does not know this key, and has no tenants
-        if (yield from read_rows([upkeep.app_key(app)]))[upkeep.app_key(app)] is not None:
-            return [app]
-    return []
+    key = upkeep.app_key(app)
+    return [] if (yield from read_rows([key]))[key] is None else [app]
 
 
 def without_upkeep() -> Steps[list[str]]:

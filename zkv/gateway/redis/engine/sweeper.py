@@ -41,8 +41,6 @@ from zkv.net import machine
 
 log = logging.getLogger("zkv")
 
-# A wait before deletions: the restore of release 0.3.0 sends a page together with its metadata row.
-_RESTORE_S: Final = 10.0
 _PARTS: Final = 4  # the most paged lists of a value
 
 
@@ -170,8 +168,6 @@ class Sweeper:
         for database, current in passes.items():
             with _repeated_after_error(current):
                 found += await self._scan(database, current)
-        if found:
-            await asyncio.sleep(min(_RESTORE_S, limits.SWEEP_INTERVAL_S))
         deleted, prefixes = 0, set(found)
         self._waiting_s = {
             one: at_s for one, at_s in self._waiting_s.items() if one[0] in prefixes or one[0].database not in passes

@@ -1,0 +1,32 @@
+"""One table lists the old forms of stored data. The source describes these forms, and names no release."""
+
+import re
+from pathlib import Path
+
+ROOT = Path(__file__).parents[1]
+TABLE_PAGE = ROOT / "docs/internals/storage.md"
+
+
+def old_forms() -> list[list[str]]:
+    """Return the cells of each row of the table, without its headings."""
+    section = TABLE_PAGE.read_text().partition("## Old forms of stored data")[2]
+    rows = [line for line in section.splitlines() if line.startswith("| ") and not line.startswith("| **")]
+    return [row.strip("| ").split(" | ") for row in rows[1:]]
+
+
+def quoted(cell: str) -> list[str]:
+    return re.findall(r"`([^`]+)`", cell)
+
+
+def test_each_old_form_has_a_release_and_an_existing_reader() -> None:
+    forms = old_forms()
+    assert forms
+    assert [form for form, release, _, _ in forms if not re.fullmatch(r"\d+\.\d+\.\d+", release)] == []
+    assert [reader for _, _, reader, _ in forms if not (ROOT / "zkv" / reader.strip("`")).exists()] == []
+
+
+def test_the_archives_and_tests_of_old_forms_exist() -> None:
+    named = {name for *_, tested_by in old_forms() for name in quoted(tested_by)}
+    archives = {path.name.partition("-")[0] for path in (ROOT / "tests/released").glob("format*.tar.xz")}
+    assert named & archives
+    assert sorted(name for name in named - archives if not (ROOT / "tests" / name).is_file()) == []

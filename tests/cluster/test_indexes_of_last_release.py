@@ -41,7 +41,7 @@ for number, options in enumerate(variants):
 
 visits = app.collection("visits", User, indexes=[zkv.Index("phone", unique=True, expireAfterSeconds=turn)])
 visits.insert_many([User("a"), User("b")])
-assert turn % 2 == 0 or visits.raw.index_information()["phone_1"]["expireAfterSeconds"] == turn
+assert visits.raw.index_information()["phone_1"]["expireAfterSeconds"] == turn
 change = {"index": {"name": "phone_1", "expireAfterSeconds": turn + 1}}
 run(visits._scope.ask, visits._scope.store().modify_collection(visits._declared.namespace, change))
 """
@@ -52,40 +52,3 @@ def test_both_libraries_keep_an_index_that_allows_many_nones(tmp_path: Path) -> 
     with Cluster(nodes=1) as cluster:
         for turn, code in enumerate((ROOT, old, ROOT, old), 1):
             subprocess.run([sys.executable, "-c", PROGRAM, cluster.address, str(turn)], cwd=code, check=True)
-
-
-WITH_ONE_NONE = """
-import dataclasses, sys
-import zkv
-from zkv.client.documents.blocking import run
-from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.planning.min_max import Bounds
-
-@dataclasses.dataclass
-class Shop:
-    place: list[float]
-    phone: str | None = None
-
-indexes = [zkv.Index("phone", unique=True), zkv.Index([("place", "2dsphere")])]
-shops = zkv.App("desk", sys.argv[1], timeout_s=60).collection("shops", Shop, indexes=indexes)
-if not shops.find_one():
-    shops.insert_many([Shop([1, 1]), Shop([2, 2], "1"), Shop([3, 3], "2")])
-near = {"near": {"type": "Point", "coordinates": [0, 0]}, "distanceField": "distance"}
-assert len(shops.raw.aggregate([{"$geoNear": near}]).to_list()) == 3
-
-# Only a gateway offers `min` and `collMod`. It makes these calls.
-ask, store, name = shops._scope.ask, shops._scope.store(), Namespace("desk", "shops")
-cursor = run(ask, store.find(name, hint=Bounds("phone_1", {"phone": "2"}, {})))
-assert len(run(ask, cursor.next_batch(10))) == 1
-for hidden in (True, False):
-    run(ask, store.modify_collection(name, {"index": {"name": "phone_1", "hidden": hidden}}))
-    plan = run(ask, store.explain(name, {"find": "shops", "filter": {"phone": "1"}}))
-    assert ("IXSCAN" in str(plan)) != hidden
-"""
-
-
-def test_the_old_library_finds_its_own_kind_of_index_until_a_second_none(tmp_path: Path) -> None:
-    old = extract_release(LAST_RELEASE, tmp_path)
-    with Cluster(nodes=1) as cluster:
-        for code in (ROOT, old):
-            subprocess.run([sys.executable, "-c", WITH_ONE_NONE, cluster.address], cwd=code, check=True)

@@ -275,22 +275,24 @@ def test_killed_restore_changes_nothing_and_its_rows_are_collected(
     billing.assert_documents("acme")
 
 
-def test_last_release_refuses_a_backup_with_tenants(cluster: SingleNode, saved: Path, tmp_path: Path) -> None:
+def test_each_release_restores_the_backups_of_the_other(
+    cluster: SingleNode, client: zkv.Client, saved: Path, tmp_path: Path
+) -> None:
     old = [sys.executable, "-c", RUN_RELEASE, str(extract_release(LAST_RELEASE, tmp_path))]
-    for source, *options in (["full.zkv"], ["acme.zkv"], ["points", "--to", "latest"]):
-        words = [
-            "restore",
-            str(saved / source),
-            *options,
-            "--app",
-            "billing",
-            "--replace",
-            "--address",
-            cluster.address,
-        ]
-        done = subprocess.run([*old, *words], capture_output=True, text=True, check=False)
-        assert done.returncode
-        assert ("damaged" if options else "another format version") in done.stderr
+    billing, address = Billing(client), ["--address", cluster.address]
+    for source, *options in (
+        ["acme.zkv", "--tenant", "billing/acme"],
+        ["points", "--to", "latest", "--app", "billing"],
+        ["full.zkv", "--app", "billing"],
+    ):
+        billing.spoil("acme")
+        subprocess.run([*old, "restore", str(saved / source), *options, "--replace", *address], check=True)
+        billing.assert_documents("acme")
+    subprocess.run([*old, "backup", str(tmp_path / "old.zkv"), *address], check=True)
+    billing.spoil("acme")
+    assert command(cluster, tmp_path, "restore old.zkv --app billing --replace") == 0
+    billing.assert_documents("acme")
+    billing.assert_jobs({name: name for name in NAMES})
 
 
 def test_mistaken_delete_is_undone_under_the_load_of_other_tenants(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ import redis
 
 import zkv
 from tests.cluster.backup_follower import Follower
-from tests.cluster.released_cluster import GATEWAYS, Load, ReleasedCluster, cluster
+from tests.cluster.released_cluster import GATEWAYS, LAST_VERSION, Load, ReleasedCluster, cluster
 from tests.cluster.waits import wait_until
 from zkv.cli.main import run
 from zkv.client.transactions.blocking import Transaction
@@ -44,7 +44,7 @@ def gateway_load(cluster: Cluster, name: str, stack: ExitStack) -> Load:
     return load
 
 
-def use_features_of_protocol_4(client: zkv.Client, name: str) -> None:
+def write_each_kind(client: zkv.Client, name: str) -> None:
     """An increment with a TTL, a transaction of several parts, and a large value, under keys that begin with `name`."""
     assert client.increment(f"{name}/rate", ttl_s=600) == 1
     assert client.get_entry(f"{name}/rate").ttl_s > 0
@@ -65,7 +65,7 @@ def reminder(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> str:
 def _older_in_refusal(finish: list[str], capsys: pytest.CaptureFixture[str]) -> int:
     """Return how many older processes the command names. It knows a gateway only from its first report on."""
     assert run(finish) != 0
-    return capsys.readouterr().err.count("(0.7.0)")
+    return capsys.readouterr().err.count(f"({LAST_VERSION})")
 
 
 def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster, capsys: pytest.CaptureFixture[str]) -> None:
@@ -74,7 +74,7 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster, capsys: p
         database = stack.enter_context(redis.from_url(cluster.redis_url))
         counts = stack.enter_context(pymongo.MongoClient(cluster.mongo_uri)).shop.counts
         counts.insert_one({"_id": 1, "count": 0})
-        assert database.info()["zkv_version"] == "0.7.0"
+        assert database.info()["zkv_version"] == LAST_VERSION
         transfers = Load(lambda: client.transact(transfer))
         stack.callback(transfers.stop)
         running = {name: gateway_load(cluster, name, stack) for name in GATEWAYS}
@@ -88,13 +88,13 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster, capsys: p
             cluster.upgrade(name)
             if name in running:
                 loads.append(gateway_load(cluster, name, stack))
-            use_features_of_protocol_4(client, name)
+            write_each_kind(client, name)
             client.create_table("scratch", shards=2)
             versions.append(client.put("key", name, table="scratch"))
             client.drop_table("scratch")
             for load in (transfers, *loads):
                 load.wait_for_progress()
-            wait_until(lambda left=older - 1: reminder(cluster, capsys).count("(0.7.0)") == left, "it has reported")
+            wait_until(lambda left=older - 1: reminder(cluster, capsys).count(LAST_VERSION) == left, "it has reported")
         assert (run(finish), reminder(cluster, capsys)) == (0, "")
         for load in (transfers, *loads):
             load.stop()
@@ -107,6 +107,8 @@ def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster, capsys: p
     command = cluster.released("get", "grace", "--address", cluster.address)
     found = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (found.returncode, found.stdout) == (0, f"{transfers.done}\n"), "a client of the last release works"
+    for words in (["tune", "--spread", "on"], ["upgrade", "finish"]):
+        subprocess.run(cluster.released(*words, "--address", cluster.address), check=True)
 
 
 def test_continuous_backup_and_changefeed_run_while_the_nodes_are_upgraded(cluster: ReleasedCluster) -> None:

@@ -25,7 +25,7 @@ NOT_NULL: Final = {"$type": [name for name in TYPE_NUMBERS if name not in ("null
 COMPANION: Final = ".with-nulls-"  # in the name of an index: see `indexes.companions`
 _DECOY_NUMBER: Final = 0xC000  # see `_without_decoys`
 CHANGEABLE: Final = ("expireAfterSeconds", "hidden")  # the options of an index that `collMod` can set
-_NO_RENEWAL: Final = ("ICU 9999", "it needs a gateway of zkv 0.7.0")  # that release stores it beside a decoy
+_NO_RENEWAL: Final = ("ICU 9999", "it needs a gateway of zkv 0.7.0")  # stored beside a decoy; it is no failure
 _NO_VALIDATION: Final[Document] = {"validator": {}, "moderate": False, "before": False}
 _SHARED_BYTES_MAX: Final = 16 * 1024
 _EARLIER_MAX = 100  # a cursor survives so many changes of the options between two of its pages
@@ -53,12 +53,11 @@ class Index(NamedTuple):
     - `is_multikey`: a document may have several entries, or values that are too long to keep their order.
     - `build`: a number that the unready indexes of one command share. They become ready together, or are dropped
       together.
-    - `has_progress_rows`: the build has had a progress row in each bucket from its start. A build of release 0.2.0 has
-      not.
+    - `has_progress_rows`: the build has had a progress row in each bucket from its start.
     - `kind`: a name of `KINDS`, such as "text". It is empty for an ordinary index.
     - `library`: the version of Snowball, ICU or the collation table that the entries depend on, if any.
     - `array_places`: the positions in `fields` at which the entries of one document can differ; None means any
-      position. An index of release 0.2.0 has None, as has one that an older release built in a transaction.
+      position. A stored index without the field `arrays` has None.
     - `failed_renewal`: after a failed rebuild with a newer library, that library and the error. Otherwise it is empty.
     """
 
@@ -130,7 +129,7 @@ class Index(NamedTuple):
 
     @property
     def is_approximate(self) -> bool:
-        """Whether the entries have the collation keys of releases 0.2.0 and 0.3.0, which recorded no library."""
+        """Whether the entries have the keys of `approximate_keys`. Such an index has a collation, but no library."""
         return not self.library and bool(self.options.get("collation"))
 
     @property
@@ -333,7 +332,7 @@ def encode_name_row(collection: Collection) -> bytes:
         row["heads"] = True
     if collection.declared_key is not None:
         row |= {"key": dict(collection.declared_key), "unique": collection.is_shard_key_unique}
-    if collection.placement:  # release 0.5.0 then finds no index row, and refuses the collection
+    if collection.placement:  # a placement implies buckets, whatever `sharded` says
         row |= {"sharded": False, "placement": list(collection.placement)}
     return encode({**row, "options": dict(collection.options), "earlier": collection.name_versions[-_EARLIER_MAX:]})
 
@@ -377,8 +376,7 @@ def former_prefixes(former: bytes) -> list[bytes]:
 def encode_indexes(collection: Collection) -> bytes:
     """Encode the value of the index row, which is the same in all buckets.
 
-    It repeats a placement, for the repair of a lost name. The indexes are then in a field that release 0.5.0 does not
-    find, so its restore fails instead of dropping the placement.
+    It repeats a placement, for the repair of a lost name. The indexes are then in the field `placed`.
     """
     placed = {"key": collection.declared_key, "placement": collection.placement} if collection.placement else {}
     return encode(
@@ -406,7 +404,7 @@ def encode_indexes(collection: Collection) -> bytes:
 
 
 def _with_model_records(collection: Collection) -> bytes:
-    """Encode the validator with the records of models. Release 0.6.0 copies it, but drops unknown fields of the row."""
+    """Encode the validator, with the records of models in its field `models`."""
     if not (collection.renames or collection.text_readers or collection.has_text):
         return collection.validation
     records = [sorted(collection.renames), sorted(collection.text_readers), sorted(collection.has_text.items())]
@@ -423,9 +421,9 @@ def _without_model_records(stored: bytes) -> tuple[bytes, list[list[Any]]]:
 
 
 def _without_decoys(stored: Sequence[Index]) -> tuple[Index, ...]:
-    """Remove the decoy without entries that release 0.7.0 stores before each index that allows many nulls.
+    """Remove the decoy without entries that a stored row can have before each index that allows many nulls.
 
-    The index takes the options of its decoy, because a `collMod` of release 0.6.0 has changed only these.
+    The index takes the options of its decoy, because a `collMod` can have changed only these.
     """
     decoys = {one.name: one.options for one in stored if _is_decoy(one)}
     indexes = []
@@ -443,18 +441,10 @@ def _is_decoy(index: Index) -> bool:
 
 
 def _stored_options(index: Index) -> Document:
-    """The options of an index as the index row stores them.
-
-    A gateway of release 0.2.0 would write wrong entries into an index with a newer kind or collation. So the options of
-    such an index are wrapped in two decoys: a partial filter, which makes that gateway compute the entries for each
-    write, and a collation that it then refuses.
-    """
-    is_new_collation = index.name == ID_INDEX or {"collation", "partialFilterExpression"} <= index.options.keys()
-    if not (index.kind or index.library or is_new_collation):
-        return dict(index.options)
-    refused = {"collation": {"locale": f"of the index {index.name} (use a gateway of zkv 0.3.0)"}}
-    own = {"kind": index.kind, "library": index.library, "own": dict(index.options)}
-    return {**refused, "partialFilterExpression": {}, **own}
+    """The options of an index as the index row stores them. Beside a kind or a library, they are in the field `own`."""
+    if index.kind or index.library:
+        return {"kind": index.kind, "library": index.library, "own": dict(index.options)}
+    return dict(index.options)
 
 
 def with_indexes(collection: Collection, value: bytes, versions: Sequence[int]) -> Collection:

@@ -8,10 +8,9 @@ import pytest
 from tests.documents.store.change_streams import all_events, events, kinds, watch
 from tests.documents.store.shop import USERS, Shop
 from zkv.core.commit_times import commit_time_after, time_at
-from zkv.core.shard.commands import Put
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.changes.cluster_time import timestamp_of
-from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.changes.cluster_time import OF_CLUSTER, Clock, timestamp_of
+from zkv.documents.store.layout import limits
 
 
 def in_four_shards(seed=0):
@@ -164,15 +163,15 @@ def test_a_lagging_shard_hides_no_drop_before_the_start(is_dropped, monkeypatch)
     assert written() == [2]
 
 
-def test_a_stream_begins_before_the_first_commit_time_at_a_checkpoint_of_an_older_gateway():
+def test_changes_without_a_time_are_read_from_a_token_but_not_from_a_time():
     shop = in_four_shards()
     shop.memory.is_timed = False
-    token, stamp = watch(shop).resume_token, time_at(shop.now_ms) + 12
-    value = bson.encode({"prefix": token.prefix, "cursor": token.cursor})
-    shop.memory.ask(requests.write([Put(b"catalogue/tshop\0users\0" + stamp.to_bytes(8), value)]))
+    stream, before = watch(shop), time_at(shop.now_ms)
     shop.insert({"_id": 1})
     shop.memory.is_timed = True
     shop.insert({"_id": 2})
-    assert sorted(ids(all_events(shop, watch(shop, startAtOperationTime=timestamp_of(stamp + 2))))) == [1, 2]
-    with pytest.raises(DocumentError, match="not kept"):  # the clock of another gateway can have been ahead
-        watch(shop, startAtOperationTime=timestamp_of(stamp + 8))
+    assert sorted(ids(all_events(shop, stream))) == [1, 2]
+    with pytest.raises(DocumentError, match="not kept"):
+        watch(shop, startAtOperationTime=timestamp_of(before + OF_CLUSTER))
+    with pytest.raises(DocumentError, match="gateway's clock"):
+        watch(shop, startAtOperationTime=timestamp_of(Clock().stamp(shop.now_ms)))

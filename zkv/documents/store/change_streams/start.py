@@ -23,13 +23,13 @@ from zkv.documents.store.change_streams.merged_feed import lacks_times
 from zkv.documents.store.change_streams.opened_streams import resolved_before
 from zkv.documents.store.change_streams.options import Scope, history_lost
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
-from zkv.documents.store.change_streams.untimed.checkpoints import is_stamp, start_at_checkpoint
 from zkv.documents.store.change_streams.untimed.start_now import start_without_times
 from zkv.documents.store.changes.cluster_time import (
     OF_READ,
     earliest_meant,
     is_commit_time,
     is_reading_time,
+    is_stamp,
     marked,
     time_after,
 )
@@ -73,8 +73,9 @@ def start_at(state: StoreState, scope: Scope, time: int) -> Steps[ResumeToken]:
             "this time says only when an event, a batch or a retry's outcome was read; "
             "use a resume token, or the time of a find's first reply"
         )
-    sought = None if (yield from is_stamp(time)) else (yield from _seek_name(state, scope, time, present))
-    if token := sought or (yield from start_at_checkpoint(scope, time)):
+    if is_stamp(time):
+        raise history_lost("this time is from a gateway's clock, and not from a commit; use a resume token")
+    if token := (yield from _seek_name(state, scope, time, present)):
         return token
     raise history_lost(
         "the changes since that time are not kept: no change stream had run on these collections by then, "

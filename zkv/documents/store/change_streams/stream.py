@@ -38,7 +38,6 @@ from zkv.documents.store.change_streams.start import (
 )
 from zkv.documents.store.change_streams.time_order import TimeOrder
 from zkv.documents.store.change_streams.untimed.bucket_order import BucketOrder, can_merge
-from zkv.documents.store.change_streams.untimed.stamps import is_left_out, is_surely_stamp
 from zkv.documents.store.changes.cluster_time import reading_time, timestamp_of
 from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME, SHARD
 from zkv.documents.store.changes.reused_names import successor_of
@@ -81,7 +80,6 @@ class ChangeStream:
         self._options = options
         self._prefix = start.prefix
         self._start_time = options.start if isinstance(options.start, int) else 0
-        self._has_begun = not self._start_time
         self._reader: TimeOrder | BucketOrder = (
             TimeOrder(self, start) if can_merge(start) else BucketOrder(self, start, options.scope)
         )
@@ -213,10 +211,6 @@ class ChangeStream:
         return scope.has(namespace)
 
     def _add(self, event: Event, change: Change, namespace: Namespace, token: ResumeToken) -> Steps[None]:
-        is_last = self._prefix and self._options.scope.ends_with(event.type)
-        if not self._has_begun and not is_last and is_left_out(event.stamp, change.time, self._start_time):
-            return
-        self._has_begun = True
         if event.key:
             kind, fields = yield from document_fields(event, change, namespace, self._options)
         else:
@@ -229,7 +223,7 @@ class ChangeStream:
         if not self._options.scope.ends_with(event.type):
             self._emit(head, time, fields, token)
             return
-        self._refuse_earlier_end(event, change)
+        self._refuse_earlier_end(time)
         end = yield from self._token_of_end(event.stamp, token)
         self._emit(head, time, fields, token._replace(ending=(time, event.stamp)))
         self._invalidate(time, end)
@@ -245,12 +239,11 @@ class ChangeStream:
         self._emit({"operationType": _INVALIDATE}, time, {}, end)
         self.is_ended, self._end = True, end
 
-    def _refuse_earlier_end(self, event: Event, change: Change) -> None:
-        """Raise DocumentError if this drop or rename is before the stream's start time.
+    def _refuse_earlier_end(self, time: int) -> None:
+        """Raise DocumentError if the time of a drop or rename is before the stream's start time.
 
         A program that applied that drop again would delete what it has copied since.
         """
-        time = event.stamp if is_surely_stamp(self._start_time) else change.time or event.stamp
         if 0 < time < self._start_time:
             raise unclear_name(self._options.scope)
 
@@ -317,7 +310,7 @@ class ChangeStream:
             self._names.pop(key_group, None)
 
     def _uuid(self, collection: bytes) -> Steps[bytes | None]:
-        """The UUID of a collection, or None if release 0.3.0 has dropped it or the user may not read its name."""
+        """The UUID of a collection, or None if its drop has left no note or the user may not read its name."""
         if collection not in self._uuids:
             self._uuids |= {listed.id: listed.uuid for listed in (yield from self._state.catalogue.all_names())}
         if collection not in self._uuids:

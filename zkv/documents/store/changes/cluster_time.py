@@ -22,7 +22,7 @@ OF_GATEWAY: Final = 25
 OF_CLUSTER: Final = 29
 GATEWAY_MARGIN_MS: Final = 5_000
 CLUSTER_MARGIN_MS: Final = 60_000
-INEXACT: Final = 4  # a bit of OF_CLUSTER, and of each time of release 0.6.0
+INEXACT: Final = 4  # a bit of OF_CLUSTER, and of each stamp
 _TICK: Final = 2**17  # between two stamps of one process
 _OF_READING: Final = 1_000_000
 
@@ -82,6 +82,11 @@ def time_after(time: int) -> int:
 def is_built(time: int) -> bool:
     """Whether a program has built this time, with a low or the highest increment."""
     return time % 2**32 < time_at(0) or (time + 1) % _TICK == 0
+
+
+def is_stamp(time: int) -> bool:
+    """Whether this time is a stamp of a process's clock, so that it cannot be compared with commit times."""
+    return bool(time & INEXACT) and not is_built(time) and time % SPACING - OF_CLUSTER not in (0, 1)
 
 
 def earliest_meant(time: int) -> int:

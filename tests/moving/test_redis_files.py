@@ -60,13 +60,14 @@ def test_a_file_is_imported_compared_and_exported(cluster, imported, tmp_path, m
         Record(1, b"many", Items(HashValue, [fields])),
     ]
     expired = [Record(1, b"expired", b"v", 5), Record(1, b"no fields", Items(HashValue, [[(b"f", b"v", 5)]]))]
-    path = saved(tmp_path / "dump.rdb", [*records, *expired], [LIBRARY])
+    library = LIBRARY.replace(b"moved", b"my-lib")  # an export of zkv can have a name that FUNCTION LOAD refuses
+    path = saved(tmp_path / "dump.rdb", [*records, *expired], [library])
     assert imported(path, "--verify")[1]["different"] == len(records) + 1
     code, report = imported(path)
     assert (code, report["copied"]) == (0, len(records)), report
     assert imported(path, "--verify")[0] == 0
     keys, found = exported(cluster, tmp_path / "back.rdb", 1)
-    assert Library(LIBRARY) in found
+    assert Library(library) in found
     assert keys == {one.key: one for one in records}
     assert imported(tmp_path / "back.rdb", "--verify")[0] == 0
 

@@ -25,7 +25,6 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.index_library_versions import _numbers
 from zkv.documents.store.layout.collection import Index, Namespace
 from zkv.documents.store.planning.min_max import Bounds
-from zkv.gateway.mongo.create_options import same_options
 
 ROWS = Path(__file__).parents[2] / "released" / "collated-31edf707.json"
 WORDS, TWINS, VISITS = (Namespace("shop", name) for name in ("words", "twins", "visits"))
@@ -117,13 +116,6 @@ def test_application_can_repeat_the_option_that_was_not_stored(is_rebuilt: bool)
     assert codes(shop, USERS, *ACCENTS) == [Code.DuplicateKey]
     keep_house(shop)
     checked_content(shop)
-
-
-def test_application_can_create_its_collection_again_with_that_option() -> None:
-    shop = upgraded(WORDS)
-    stored = shop.run(shop.client.list_collections(*WORDS))[0]["options"]
-    assert same_options({"collation": {**stored["collation"], "normalization": True}}, stored)
-    assert not same_options({"collation": {**stored["collation"], "normalization": True, "strength": 3}}, stored)
 
 
 def test_index_stays_if_normalization_finds_duplicates() -> None:

@@ -76,10 +76,15 @@ def test_a_renewal_that_finds_duplicates_is_not_repeated(shop: Shop, monkeypatch
 
 @pytest.mark.parametrize(
     ("default", "given", "is_accepted"),
-    [("en", "en", True), ("en", "fr", False), ("en", "simple", False), ("simple", "pl", False), ("simple", "en", True)],
+    [
+        ("en", "en", True),
+        ("en", "fr", False),
+        ("en", "simple", False),
+        ("simple", "pl", False),
+        ("simple", "en", False),
+    ],
 )
 def test_the_index_of_id_has_the_default_collation(shop: Shop, default: str, given: str, is_accepted: bool) -> None:
-    """Release 0.2.0 has accepted the last case."""
     pytest.importorskip("icu")
     shop.run(shop.client.create_collection(USERS, {"collation": {"locale": default}}))
     shop.run(shop.client.create_indexes(USERS, [{"key": {"_id": 1}}]))

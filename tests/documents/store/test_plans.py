@@ -149,27 +149,16 @@ def test_a_hint_of_a_sparse_index_gives_only_its_documents() -> None:
     assert shop.run(shop.client.delete(USERS, [{"q": {"_id": 3}, "limit": 1, "hint": "n_1"}]))["n"] == 0
 
 
-@pytest.mark.parametrize(
-    "hint",
-    [
-        *({"_id": -1}, {"_id": 1, "a": 1}, {"_id": "hashed"}, "a_1_b_1", {"b": 1, "a": 1}),
-        *({"$natural": 2}, {"$natural": True}, {"$natural": 1, "a": 1}),
-    ],
-)
-def test_the_hints_of_release_0_2_work(hint: Any) -> None:
-    shop = shop_with([{"_id": 1, "a": 1}, {"_id": 2, "a": 2}], {"a": 1, "b": 1}, hidden=True)
-    assert ids_of(shop.find(hint=hint)) == [1, 2]
-    assert ids_of(shop.find({"_id": 2}, hint=hint)) == [2]
-    assert ids_of(shop.find(sort={"$natural": -1}, hint=hint)) == [2, 1]
-    assert shop.run(shop.client.count(USERS, hint=hint)) == 2
-    assert shop.run(shop.client.delete(USERS, [{"q": {"a": 2}, "limit": 0, "hint": hint}]))["n"] == 1
+def test_a_hint_can_name_the_hashed_id_for_which_no_index_is_stored() -> None:
+    shop = shop_with([{"_id": 1}, {"_id": 2}], {"_id": "hashed"})
+    assert ids_of(shop.find(hint={"_id": "hashed"})) == [1, 2]
 
 
-def test_a_hint_of_several_indexes_omits_no_match() -> None:
+def test_a_hint_of_several_indexes_is_refused_with_their_names() -> None:
     shop = shop_with([{"_id": 1, "a": 1}, {"_id": 2}], {"a": 1}, sparse=True)
     shop.run(shop.client.create_indexes(USERS, [{"key": {"a": 1}, "name": "p", "partialFilterExpression": {"b": 1}}]))
-    assert ids_of(shop.find(hint={"a": 1})) == [1, 2]
-    assert ids_of(shop.find({"a": 1}, hint={"a": 1})) == [1]
+    with pytest.raises(DocumentError, match="names: a_1, p"):
+        shop.find(hint={"a": 1})
 
 
 @pytest.mark.parametrize("hint", ["none", {"a": 1}, {"a": -1, "b": 1}])
@@ -187,7 +176,6 @@ def test_the_natural_order_is_that_of_rising_ids_or_of_the_writes() -> None:
         shop.insert({"_id": one})
     assert ids_of(shop.find(sort={"$natural": 1}, batch=2)) == ids
     assert ids_of(shop.find(sort={"$natural": -1})) == ids_of(shop.find(hint={"$natural": -1})) == ids[::-1]
-    assert ids_of(shop.find(sort={"$natural": 1}, hint={"$natural": -1})) == ids
 
 
 def test_an_index_build_notices_an_update_before_any_of_its_requests(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -104,20 +104,15 @@ def test_a_script_logs_notices_and_warnings(redis, caplog):
     assert caplog.messages == ["a script logs: a\\n 1"]
 
 
-def test_a_library_that_only_release_0_2_0_accepted_is_restored_and_runs(redis, loop):
+def test_a_library_that_a_load_refuses_is_restored_and_runs(redis, loop):
     old = "#!lua name=my-lib v=1\nlocal r = redis r.register_function('a-b', function() return r.call('PING') end, 1)"
-    assert redis("FUNCTION", "LOAD", old).startswith("ERR Invalid metadata")
+    assert redis("FUNCTION", "LOAD", old).startswith("ERR Library names can only")
     restore = redis.session.handle([b"FUNCTION", b"RESTORE", dump_functions([old.encode()])])
     assert loop.run_until_complete(restore) == b"+OK\r\n"
     assert (redis("FUNCTION", "LOAD", "REPLACE", old), redis("FCALL", "a-b", 0)) == (b"my-lib", b"PONG")
 
 
-def test_the_names_that_release_0_2_0_accepted_are_loaded(redis):
-    library = "#!lua name=my-lib\nredis.register_function('app.get:one', function() return 1 end)"
-    assert (redis("FUNCTION", "LOAD", library), redis("FCALL", "app.get:one", 0)) == (b"my-lib", 1)
-
-
-def test_set_repl_is_accepted_as_by_release_0_2_0_and_the_write_is_stored(redis, remote):
+def test_set_repl_is_accepted_and_the_write_is_stored(redis, remote):
     assert redis("EVAL", "redis.set_repl(redis.REPL_NONE) return redis.call('SET', 'a', 1)", 0) == b"OK"
     assert remote("GET", "a") == b"1"
 

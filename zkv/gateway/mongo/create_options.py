@@ -29,17 +29,8 @@ def without_unknown_options(spec: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def same_options(given: Mapping[str, Any], stored: Mapping[str, Any]) -> bool:
-    """Return whether the options of a `create` mean the same as those of the existing collection.
-
-    Release 0.3.0 did not store `normalization` for a built-in collation, so its absence is no difference.
-    """
-    wanted, present = _meaning(given), _meaning(stored)
-    if wanted == present:
-        return True
-    if "collation" not in wanted or "viewOn" in wanted:
-        return False
-    collation, locale = wanted["collation"]
-    return {**wanted, "collation": (collation._replace(normalizes=False), locale)} == present
+    """Return whether the options of a `create` mean the same as those of the existing collection."""
+    return _meaning(given) == _meaning(stored)
 
 
 def _meaning(options: Mapping[str, Any]) -> dict[str, Any]:

@@ -22,7 +22,7 @@ from zkv.gateway.redis.engine.attempts import Attempts
 from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.collections import HashValue, ListValue, StreamValue, Value
-from zkv.gateway.redis.model.dump import load_functions
+from zkv.gateway.redis.model.dump import dump_functions, load_functions
 from zkv.gateway.redis.model.keys import Keys
 from zkv.gateway.redis.model.large_elements import with_large_elements
 from zkv.gateway.redis.model.large_strings import stored_string
@@ -160,9 +160,10 @@ class Target:
     def set_library(self, name: bytes, source: bytes | None) -> str | None:
         """Load or replace a function library in zkv, or delete it if `source` is None.
 
-        Returns None on success, or else the reason why zkv refuses it.
+        Returns None on success, or else the reason why zkv refuses it. A library is restored, because an export of zkv
+        can have names that FUNCTION LOAD refuses.
         """
-        words = (b"DELETE", name) if source is None else (b"LOAD", b"REPLACE", source)
+        words = (b"DELETE", name) if source is None else (b"RESTORE", dump_functions([source]), b"REPLACE")
         reply = self._command(b"FUNCTION", *words, may_fail=True)
         return str(reply) if isinstance(reply, hiredis.ReplyError) else None
 

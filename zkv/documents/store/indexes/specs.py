@@ -63,7 +63,7 @@ def _check_number(collection: Collection, number: int) -> None:
 
 
 def _adds_normalization(index: Index, other: Index) -> bool:
-    """Whether the index is the other one with the option `normalization`, which releases before 0.4.0 did not store."""
+    """Whether the index is the other one with the option `normalization`, which approximate indexes did not store."""
     if index.name != other.name or not needs_table(index) or not index.options["collation"]["normalization"]:
         return False
     collation = {**index.options["collation"], "normalization": False}
@@ -71,15 +71,12 @@ def _adds_normalization(index: Index, other: Index) -> bool:
 
 
 def _check_id_collation(collection: Collection, index: Index) -> None:
-    """Raise DocumentError if a specification gives the index of `_id` another collation than the collection has.
-
-    Without a default collation, a built-in one is still accepted, because release 0.2.0 accepted it.
-    """
-    if collection.collation is None and (not index.library or needs_table(index)):
+    """Raise DocumentError if a specification gives the index of `_id` another collation than the collection has."""
+    if collection.collation is None and "collation" not in index.options:
         return
     if index.kind or index.options.get("collation") == collection.options.get("collation"):
         return
-    raise DocumentError("The _id index must have the same collation as the collection", Code.BadValue)
+    raise DocumentError("The _id index must have the same collation as the collection; give that to `create`")
 
 
 def check_id_index(spec: Mapping[str, Any], options: Mapping[str, Any]) -> None:

@@ -14,7 +14,7 @@ from zkv.documents.store.layout.moves import count_moves
 from zkv.documents.store.layout.piece_headers import size_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.index_statistics import index_sizes
-from zkv.documents.store.planning.candidate_plans import is_id_hint
+from zkv.documents.store.planning.hints import is_id_hint
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.reading.form_matches import matches_of
 from zkv.documents.store.reading.query_execution import Matches, Query

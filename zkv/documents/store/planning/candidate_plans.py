@@ -19,6 +19,7 @@ from zkv.documents.store.catalogue.index_library_versions import is_readable
 from zkv.documents.store.indexes.companions import companions_of, without_hidden
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
+from zkv.documents.store.planning.hints import hinted_index
 from zkv.documents.store.planning.index_collation import collated_bounds, collated_use
 from zkv.documents.store.planning.index_ranges import IndexUse, Merge, Ranges, joined, order_of
 from zkv.documents.store.planning.min_max import Bounds, Hint, key_range
@@ -125,7 +126,7 @@ def _prescribed_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint,
     direction = natural_direction(sort, hint)
     if isinstance(hint, Bounds):
         return _within_bounds(collection, spec, sort, hint, collation)
-    hinted = _hinted(collection, hint) if hint else []
+    hinted = _hinted(collection, hint) if hint else None
     if direction:
         is_natural = NATURAL in sort or (not sort and direction < 0)  # {$natural: 1} alone only asks for a scan
         reader = NaturalOrder(direction < 0) if is_natural else None
@@ -163,11 +164,6 @@ def _is_small(choice: _Choice) -> bool:
     if plan.ids is not None:
         return len(plan.ids) <= limits.TRIAL_ROWS
     return choice.value.is_unique and len(plan.scans) == 1 and len(plan.scans[0].ranges) <= limits.TRIAL_ROWS
-
-
-def is_id_hint(hint: Hint) -> bool:
-    """Whether the hint names the index of `_id`."""
-    return hint in (ID_INDEX, {"_id": 1})
 
 
 def _choices(
@@ -274,14 +270,13 @@ def _union(choices: Sequence[_Choice]) -> Plan | None:
     return parts[0] if len(parts) == 1 else Plan(parts=tuple(parts))
 
 
-def _hinted_plan(indexes: Sequence[Index], spec: Spec, sort: Spec, collation: Collation | None) -> Plan:
-    """Plan a query whose hint matches these indexes. Without any, it reads by `_id`.
+def _hinted_plan(index: Index | None, spec: Spec, sort: Spec, collation: Collation | None) -> Plan:
+    """Plan a query whose hint names this index. Without one, it reads by `_id`.
 
-    As in MongoDB, a hint for a single sparse or partial index returns only the documents in that index.
+    As in MongoDB, a hint for a sparse or partial index returns only the documents in that index.
     """
-    if len(indexes) != 1:
-        return _choices(indexes, spec, sort, collation)[0].plan
-    [index] = indexes
+    if index is None:
+        return _choices((), spec, sort, collation)[0].plan
     found = _uses(index, spec, sort, collation, is_hinted=True)
     if not found:
         raise DocumentError(f"the index {index.name} of the hint cannot serve this query", _NO_PLAN)
@@ -329,7 +324,7 @@ def _by_each_element(index: Index, spec: Spec) -> list[Spec]:
 
 def _within_bounds(collection: Collection, spec: Spec, sort: Spec, bounds: Bounds, collation: Collation | None) -> Plan:
     """Plan a read of the hinted index from `min` to `max`. Raises DocumentError if the bounds do not fit it."""
-    index = next(iter(_hinted(collection, bounds.hint)), None) if bounds.hint else None
+    index = _hinted(collection, bounds.hint) if bounds.hint else None
     index = index or next((one for one in collection.indexes if one.name == ID_INDEX), None)  # in the default collation
     if index is not None and index.kind:
         raise DocumentError("The index chosen is not compatible with min/max", 51174)
@@ -401,25 +396,12 @@ def _by_id(found: Sequence[Interval] | None, sort: Spec, *, has_filter: bool) ->
     return Plan(of_ids=KeyRange(ranges[0][0], ranges[-1][1]), reverse=reverse, is_sorted=is_sorted)
 
 
-def _hinted(collection: Collection, hint: str | Spec | Index) -> list[Index]:
-    """Find the indexes that a hint names. An empty list means a read by `_id`. Raises DocumentError.
-
-    As in release 0.2.0, a hint may name a hidden index, or list the fields in another order. Any key pattern that
-    begins with `_id` is accepted.
-    """
-    indexes = collection.ready_indexes
-    if isinstance(hint, Index):
-        found = [index for index in indexes if index.number == hint.number]
-    elif is_id_hint(hint) or (isinstance(hint, Mapping) and NATURAL in hint):
-        return []
-    else:
-        found = [index for index in indexes if hint in (index.name, index.key_pattern)]
-        found = [index for index in found if list(index.key_pattern) == list(hint)] or found
-    if not found and not (isinstance(hint, Mapping) and next(iter(hint)) == "_id"):
-        raise DocumentError("hint provided does not correspond to an existing index")
-    if len(found) == 1 and found[0].allows_many_nulls and not isinstance(hint, Index):
-        return companions_of(found[0], collection.usable_indexes)[:1]
-    return found
+def _hinted(collection: Collection, hint: str | Spec | Index) -> Index | None:
+    """As `hinted_index`, but a client's hint for an index that leaves out null gives its companion."""
+    index = hinted_index(collection, hint)
+    if index is not None and index.allows_many_nulls and not isinstance(hint, Index):
+        return next(iter(companions_of(index, collection.usable_indexes)), None)
+    return index
 
 
 def _value(found: IndexUse) -> _Value:

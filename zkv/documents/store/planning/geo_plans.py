@@ -16,6 +16,7 @@ from zkv.documents.query.normal_form import conjuncts
 from zkv.documents.store.indexes.entries import VALUES_BYTES_MAX
 from zkv.documents.store.indexes.geo import FLAT, SPHERE, grid_of, location_paths
 from zkv.documents.store.layout.collection import Collection, Index
+from zkv.documents.store.planning.hints import hinted_index
 from zkv.documents.store.planning.index_ranges import IndexUse, has_all
 from zkv.documents.store.planning.min_max import Bounds, Hint
 from zkv.documents.store.planning.plan import Plan
@@ -60,11 +61,12 @@ def near_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collat
     path, near = found
     if "$natural" in sort or isinstance(hint, Bounds) or (isinstance(hint, Mapping) and "$natural" in hint):
         raise DocumentError("geoNear expression not allowed with $natural, min or max")
+    hinted = hinted_index(collection, hint) if hint else None
     readers = [
         NearReader(index, path, near, _prefixes(index, path, spec, collation))
         for index in collection.ready_indexes
         if _measures(index, path, near) and _has_all(index, spec, collation) and not index.options.get("hidden")
-        if not hint or hint in (index.name, index.key_pattern)
+        if not hint or index is hinted
     ]
     if not readers:
         # Parse Server reads the name between `field=` and a space, and creates the index.

@@ -32,13 +32,18 @@ _BY_WRITES: Final = KeyRange(bytes([order.STRING]), bytes([order.OBJECT_ID]))
 
 
 def natural_direction(sort: Mapping[str, Any], hint: Hint) -> int:
-    """1 or -1 if the sort or the hint is `$natural`, else 0. As in release 0.2.0, the sort overrides the hint."""
-    if NATURAL in sort:
-        return int(sort[NATURAL])
+    """1 or -1 if the sort or the hint is `$natural`, else 0. Raises DocumentError for an invalid or contrary hint."""
     hint = hint.hint if isinstance(hint, Bounds) else hint
+    hinted = 0
     if isinstance(hint, Mapping) and NATURAL in hint:
-        return -1 if hint[NATURAL] == -1 else 1
-    return 0
+        if len(hint) > 1 or isinstance(hint[NATURAL], bool) or hint[NATURAL] not in (1, -1):
+            raise DocumentError("a hint with $natural must be {$natural: 1} or {$natural: -1}")
+        hinted = int(hint[NATURAL])
+    if NATURAL not in sort:
+        return hinted
+    if hint and hinted != int(sort[NATURAL]):
+        raise DocumentError("a sort by $natural allows only the same $natural as its hint; remove the hint")
+    return int(sort[NATURAL])
 
 
 class NaturalOrder(NamedTuple):

@@ -13,8 +13,10 @@ from zkv.documents.query.projection import Project, compile_projection
 from zkv.documents.query.sort import TIES, key_of_values, sort_values
 from zkv.documents.query.variables import NO_VARIABLES
 from zkv.documents.store.catalogue.forms import Form
-from zkv.documents.store.planning.candidate_plans import is_id_hint, single_id
+from zkv.documents.store.planning.candidate_plans import single_id
+from zkv.documents.store.planning.hints import is_id_hint
 from zkv.documents.store.planning.min_max import Hint
+from zkv.documents.store.planning.natural_order import NATURAL
 from zkv.documents.store.planning.page_starts import Position
 from zkv.documents.text.scores import scored_projection, scored_sort, uses_score
 from zkv.documents.values import encode_key
@@ -52,7 +54,7 @@ class Query(NamedTuple):
     @property
     def only_id(self) -> bytes | None:
         """The encoded `_id` if the query needs no plan because it reads only that document, and otherwise None."""
-        is_direct = self.collation is None and (not self.hint or is_id_hint(self.hint))
+        is_direct = self.collation is None and (not self.hint or (is_id_hint(self.hint) and NATURAL not in self.sort))
         return single_id(self.filter) if is_direct else None
 
     @property

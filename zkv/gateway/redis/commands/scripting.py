@@ -1,5 +1,6 @@
 """The commands for Lua scripts and libraries of functions. Those that load one store its text for all gateways."""
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -26,6 +27,10 @@ _NO_WRITES: Final = b"no-writes"
 # Only `no-writes` has an effect. The other flags permit what a gateway always permits, or concern a Redis Cluster.
 _FLAGS: Final = (_NO_WRITES, b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys")
 _SHEBANG_BYTES: Final = 4_096  # more of the first line is not read
+_NAME: Final = re.compile(rb"\w+")  # of a new library or function
+_NAME_RULE: Final = (
+    "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long"
+)
 
 
 def _split(words: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]]:
@@ -183,7 +188,7 @@ def _store(c: Context, libraries: dict[bytes, bytes]) -> None:
 
 
 def _known_flags(function: Function) -> list[bytes]:
-    """Return the valid flags of a function. A library that release 0.2.0 has stored can have unknown ones."""
+    """Return the valid flags of a function. A stored library can have unknown ones."""
     given = [flag.lower() for flag in function.flags]
     return [flag for flag in _FLAGS if flag in given]
 
@@ -204,19 +209,20 @@ def _library_name(source: bytes) -> bytes:
 
 
 async def _check_new(c: ScriptContext, name: bytes, source: bytes) -> None:
-    """Load a new library, and raise RedisError if it has an empty name or options that would have no effect.
+    """Load a new library, and raise RedisError if it has names or options that Redis refuses.
 
-    Release 0.2.0 accepted such options, so stored and restored libraries skip this check. Names can have any
-    characters, because programs that were written against that release use them.
+    Stored and restored libraries can have them, and skip this check.
     """
+    if not _NAME.fullmatch(name):
+        raise RedisError(f"ERR {_NAME_RULE}")
     for word in _shebang(source)[1:]:
         if not word.startswith(b"name="):
             raise RedisError(f"ERR Invalid metadata value given: {word.decode(errors='replace')}")
     library = await c.runner.library(c, source)
     if library.objection is not None:
         raise RedisError(f"ERR Error registering functions: ERR {one_line(library.objection)}")
-    if not name or b"" in library.functions:
-        raise RedisError("ERR Library and function names must be at least one character long")
+    if not all(map(_NAME.fullmatch, library.functions)):
+        raise RedisError(f"ERR Error registering functions: ERR {_NAME_RULE}")
 
 
 async def _add(c: ScriptContext, libraries: dict[bytes, bytes], name: bytes, source: bytes) -> None:

@@ -95,7 +95,7 @@ end
 
 local function nonexistent(name) return "Script attempted to access nonexistent global variable '" .. tostring(name) .. "'" end
 
--- Redis refuses the library that is being loaded. It goes on, because release 0.2.0 can have stored it.
+-- Redis refuses the library that is being loaded. It goes on, because a stored library must still run.
 local function object(reason) registered.objection = registered.objection or reason:sub(1, 400) end
 
 local function asked(ask, ...)
@@ -236,7 +236,7 @@ local redis = read_only({
     if wanted ~= 2 and wanted ~= 3 then error('RESP version must be 2 or 3.', 0) end
     version = wanted
   end,
-  set_repl = function(...) -- each write is replicated; programs written against release 0.2.0 can call it
+  set_repl = function(...) -- accepted as in Redis, but each write is replicated
     if registered then return object(nonexistent('set_repl')) end
     local flags = only_integer('set_repl', ...)
     if flags < 0 or flags > 3 then

@@ -8,7 +8,7 @@ from importlib import import_module
 import zkv
 
 # These are not installed everywhere.
-OPTIONAL = {"rocksdict", "xxhash", "matplotlib", "redis", "grpc", "obstore", "cryptography", "django", "django_tasks"}
+OPTIONAL = {"rocksdict", "xxhash", "matplotlib", "redis", "grpc", "obstore", "django", "django_tasks"}
 
 
 def missing_package(module: str) -> str | None:

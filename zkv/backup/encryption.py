@@ -11,12 +11,11 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from hmac import compare_digest
-from importlib.util import find_spec
 from pathlib import Path
 from secrets import token_bytes
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
-from zkv.errors import InvalidRequest, StartError
+from zkv.errors import InvalidRequest
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
@@ -32,12 +31,6 @@ _KEY_FILE_BYTES_MAX: Final = 64 * 1024
 _ADVICE: Final = "use another backup"
 
 Keys = Sequence[bytes]  # the first one encrypts, and each one decrypts; none: no encryption
-
-
-def require_library(name: str, purpose: str) -> None:
-    """Raise StartError if the library `name`, which the extra `backup` installs, is missing."""
-    if find_spec(name) is None:
-        raise StartError(f"{name}, which {purpose} needs, is not installed", advice='run `pip install "zkv[backup]"`')
 
 
 def new_key() -> str:
@@ -62,7 +55,6 @@ def load_keys(path: str | None) -> Keys:
     if not lines or not all(re.fullmatch("[0-9a-fA-F]{64}", line) for line in lines):
         what = f"{KEY_VARIABLE if path is None else path} is not an encryption key: each line must be 64 hex digits"
         raise InvalidRequest(what, advice="`zkv backups key FILE` writes one")
-    require_library("cryptography", "encryption")
     return tuple(map(bytes.fromhex, lines))
 
 

@@ -3,12 +3,13 @@
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
+from importlib.util import find_spec
 from pathlib import Path
 from typing import BinaryIO
 
-from zkv.backup.encryption import Keys, decrypting, encrypting, require_library
+from zkv.backup.encryption import Keys, decrypting, encrypting
 from zkv.backup.stores import Directory, Store, Stored
-from zkv.errors import InvalidRequest
+from zkv.errors import InvalidRequest, StartError
 
 
 class Location:
@@ -63,7 +64,8 @@ def open_location(text: str, keys: Keys = ()) -> Location:
     """
     if not _is_url(text):
         return Location(Directory(text), keys)
-    require_library("obstore", "S3")
+    if find_spec("obstore") is None:
+        raise StartError("obstore, which S3 needs, is not installed", advice='run `pip install "zkv[backup]"`')
     from zkv.backup.s3 import Bucket
 
     return Location(Bucket(text), keys)

@@ -9,7 +9,8 @@ import pytest
 
 from tests.gateway.access.certificates import AUTHORITY
 from zkv.gateway.access.certificate import Certificate
-from zkv.gateway.access.certificate_chain import _SERVER_USAGE
+
+_SERVER_USAGE = bytes.fromhex("06082b06010505070301")  # the object identifier serverAuth, in DER
 
 
 def issued(year: int) -> tuple[bytes, float]:

@@ -3,7 +3,6 @@
 import shlex
 import sys
 from datetime import UTC, datetime
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Annotated
 
@@ -43,9 +42,6 @@ def init(
 
     Example: zkv init zkv1 zkv2 zkv3
     """
-    if find_spec("cryptography") is None:
-        what = "cryptography, which makes the certificates, is not installed"
-        raise StartError(what, advice="run `pip install 'zkv[server]'`")
     from zkv.deploy.cluster_directory import FIRST_USER, PASSWORD_FILE, bundle_path, write_bundles
 
     changes = write_bundles(

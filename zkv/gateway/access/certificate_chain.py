@@ -1,15 +1,7 @@
 """Reads and judges chains of X.509 certificates (RFC 5280), whose fields the module `ssl` shows only of a peer."""
 
-import re
-from base64 import b64decode
-from collections.abc import Iterator
 from datetime import UTC, datetime
-from typing import Final, NamedTuple
-
-_PEM: Final = re.compile(rb"-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----([^-]*)-----END ")
-_SEQUENCE, _UTC_TIME = 0x30, 0x17
-_KEY_USAGES: Final = bytes.fromhex("0603551d25")  # the object identifier extKeyUsage
-_SERVER_USAGE: Final = bytes.fromhex("06082b06010505070301")  # serverAuth
+from typing import NamedTuple
 
 
 class Link(NamedTuple):
@@ -24,9 +16,22 @@ class Link(NamedTuple):
 
 def read_chain(pem: bytes) -> list[Link]:
     """Return the certificates in a PEM file, the server's own first. Empty: they are unreadable."""
+    from cryptography import x509  # only a gateway with TLS spends the time to load it
+    from cryptography.x509.oid import ExtendedKeyUsageOID
+
+    def link(one: x509.Certificate) -> Link:
+        usages = [found.value for found in one.extensions if isinstance(found.value, x509.ExtendedKeyUsage)]
+        return Link(
+            one.subject.public_bytes(),
+            one.issuer.public_bytes(),
+            int(one.not_valid_before_utc.timestamp()),
+            int(one.not_valid_after_utc.timestamp()),
+            all(ExtendedKeyUsageOID.SERVER_AUTH in usage for usage in usages),
+        )
+
     try:
-        return [_link(b64decode(text)) for text in _PEM.findall(pem)]
-    except (ValueError, IndexError):
+        return [link(one) for one in x509.load_pem_x509_certificates(pem)]
+    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
         return []
 
 
@@ -53,31 +58,3 @@ def reason_to_keep(present: list[Link], new: list[Link], now_s: float) -> str:
 
 def _time_text(time_s: int) -> str:
     return f"{datetime.fromtimestamp(time_s, UTC):%Y-%m-%d %H:%M:%S} UTC"
-
-
-def _link(der: bytes) -> Link:
-    signed = _sequences(_sequences(der)[0])[0]
-    _, issuer, validity, subject, *_ = _sequences(signed)
-    start_s, expiry_s = [_time_s(tag, time) for tag, time in _elements(validity)]
-    _, extensions = list(_elements(signed))[-1]
-    return Link(subject, issuer, start_s, expiry_s, _KEY_USAGES not in extensions or _SERVER_USAGE in extensions)
-
-
-def _time_s(tag: int, time: bytes) -> int:
-    century = (b"19" if time[:2] >= b"50" else b"20") if tag == _UTC_TIME else b""
-    return int(datetime.strptime((century + time).decode(), "%Y%m%d%H%M%SZ").replace(tzinfo=UTC).timestamp())
-
-
-def _sequences(der: bytes) -> list[bytes]:
-    return [content for tag, content in _elements(der) if tag == _SEQUENCE]
-
-
-def _elements(der: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield the tag and the content of each top-level element in DER-encoded bytes."""
-    while der:
-        start, size = 2, der[1]
-        if size & 0x80:  # the number of bytes of the size
-            start += size & 0x7F
-            size = int.from_bytes(der[2:start])
-        yield der[0], der[start : start + size]
-        der = der[start + size :]

@@ -6,7 +6,7 @@ incompatible version is decoded as far as its version, so that the caller can re
 (`version_handshake`). Only a `Report` may have surplus fields.
 """
 
-from typing import TypeAlias
+from typing import TypeAlias, cast
 
 import msgspec
 
@@ -41,7 +41,7 @@ from zkv.core.protocol.spreading import SpreadAnswer
 from zkv.core.protocol.tenants import TenantUseRequest
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.errors import BadFrame
-from zkv.wire.version_handshake import decode_incompatible_hello
+from zkv.wire.version_handshake import AnyHello, decode_incompatible_hello
 
 ClientFrame = (
     RequestFrame | m.Hello | m.MapRequest | m.StatsRequest | m.ClockRequest | m.LossRequest | Login | UserRequest
@@ -81,33 +81,19 @@ encode = _encoder.encode
 
 
 def decode_to_node(frame: bytes) -> ToNode:
-    """Return the message in a frame that arrived at a node's ROUTER. Raises BadFrame.
-
-    An undecodable handshake message that states an incompatible version is still returned, with placeholders in most
-    fields.
-    """
+    """Return the message in a frame that arrived at a node's ROUTER. Raises BadFrame."""
     try:
         return _to_node.decode(frame)
     except (ValueError, RecursionError) as error:
-        hello = decode_incompatible_hello(frame)
-        if isinstance(hello, m.Hello | PeerFrame):
-            return hello
-        raise BadFrame(str(error)) from error
+        return cast(ToNode, _incompatible_hello(frame, error, m.Hello, PeerFrame))
 
 
 def decode_to_coordinator(frame: bytes) -> ToCoordinator:
-    """Return the message in a frame that arrived at a coordinator's ROUTER. Raises BadFrame.
-
-    An undecodable handshake message that states an incompatible version is still returned, with placeholders in most
-    fields.
-    """
+    """Return the message in a frame that arrived at a coordinator's ROUTER. Raises BadFrame."""
     try:
         return _to_coordinator.decode(frame)
     except (ValueError, RecursionError) as error:
-        hello = decode_incompatible_hello(frame)
-        if isinstance(hello, m.Hello | m.Register | PeerFrame | CoordinatorHello):
-            return hello
-        raise BadFrame(str(error)) from error
+        return cast(ToCoordinator, _incompatible_hello(frame, error, m.Hello, m.Register, PeerFrame, CoordinatorHello))
 
 
 def decode_to_process(frame: bytes) -> ToProcess:
@@ -127,18 +113,11 @@ def decode_from_coordinator(frame: bytes) -> FromCoordinator:
 
 
 def decode_to_client(frame: bytes) -> ToClient:
-    """Return the message in a frame that arrived at a client's DEALER. Raises BadFrame.
-
-    An undecodable handshake message that states an incompatible version is still returned, with placeholders in most
-    fields.
-    """
+    """Return the message in a frame that arrived at a client's DEALER. Raises BadFrame."""
     try:
         return _to_client.decode(frame)
     except (ValueError, RecursionError) as error:
-        hello = decode_incompatible_hello(frame)
-        if isinstance(hello, m.Welcome):
-            return hello
-        raise BadFrame(str(error)) from error
+        return cast(ToClient, _incompatible_hello(frame, error, m.Welcome))
 
 
 def decode_broadcast(frame: bytes) -> Broadcast:
@@ -147,3 +126,14 @@ def decode_broadcast(frame: bytes) -> Broadcast:
         return _broadcast.decode(frame)
     except (ValueError, RecursionError) as error:
         raise BadFrame(str(error)) from error
+
+
+def _incompatible_hello(frame: bytes, error: Exception, *kinds: type[AnyHello]) -> AnyHello:
+    """Return the hello in a frame whose decoding has failed with `error`, with placeholders in most fields.
+
+    Raises BadFrame unless the frame is a hello of one of these kinds, and states an incompatible version.
+    """
+    hello = decode_incompatible_hello(frame)
+    if isinstance(hello, kinds):
+        return hello
+    raise BadFrame(str(error)) from error

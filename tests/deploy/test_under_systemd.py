@@ -20,6 +20,25 @@ counted = mongo.shop.counts.find_one_and_update({"_id": 1}, {"$inc": {"n": 1}}, 
 print(rows.increment("n"), cache.incr("n"), counted["n"], mongo.is_mongos)
 """
 INITIAL = "zkv init zkv1 zkv2 zkv3"
+# With DynamicUser, systemd keeps the data of this unit in /var/lib/private/zkv.
+EARLIER_UNIT = """
+[Unit]
+StartLimitIntervalSec=0
+
+[Service]
+Environment=ZKV_DATA=/var/lib/zkv/%i ZKV_CONFIG=/etc/zkv/zkv.toml
+ExecStart=/opt/zkv/bin/zkv %i
+Restart=on-failure
+RestartSec=2
+DynamicUser=yes
+SupplementaryGroups=zkv-keys
+StateDirectory=zkv/%i
+StateDirectoryMode=0700
+LimitNOFILE=65536
+
+[Install]
+WantedBy=multi-user.target
+"""
 
 
 def marked_blocks(page: str) -> list[str]:
@@ -193,9 +212,7 @@ def test_backups_run_as_a_service(tmp_path: Path) -> None:
 
 
 def test_earlier_units_keep_their_data(tmp_path: Path) -> None:
-    unit = Path(__file__).parents[2] / "packaging" / "zkv@.service"
     settings = Path(__file__).with_name("released_settings.toml")
-    drop_in = "[Service]\nSupplementaryGroups=zkv-keys\nEnvironment=ZKV_CONFIG=/etc/zkv/zkv.toml\n"
     with empty_hosts(tmp_path) as site:
         site.run("zkv keys init zkv-cluster/keys; zkv init zkv1=rack1 zkv2=rack2 zkv3=rack3")
         for name, host in site.items():
@@ -204,7 +221,7 @@ def test_earlier_units_keep_their_data(tmp_path: Path) -> None:
             files = {name: (site.home / "zkv-cluster/keys" / name).read_text() for name in ("node.keys", "admin.keys")}
             for file, text in {**files, "zkv.toml": own, "tls.pem": bundle["certificate"]}.items():
                 host.run(f"mkdir -p /etc/zkv; cat > /etc/zkv/{file}", text)
-            host.run("cat > /etc/systemd/system/zkv@.service", unit.read_text() + drop_in)
+            host.run("cat > /etc/systemd/system/zkv@.service", EARLIER_UNIT)
             host.run(f"{PIP_INSTALL}; groupadd zkv-keys; chown root:zkv-keys /etc/zkv/*; chmod 640 /etc/zkv/*")
             host.run("systemctl enable --now zkv@coordinator zkv@node zkv@gateway")
         site.run(f"{CHECK}zkv role grant all admin '*'; zkv user add ann --role all < zkv-cluster/admin.password")

@@ -9,6 +9,8 @@ from hypothesis import strategies as st
 
 from zkv.errors import InvalidRequest
 from zkv.files.formats import Format, Reading, format_of, read_lines, write_row
+from zkv.files.formula_guards import BYTE_ORDER_MARK, GUARD
+from zkv.files.row import ALL_FIELDS
 
 Rows = list[tuple[str, str]]
 AS_SHOWN = Reading()
@@ -86,10 +88,65 @@ def test_table_in_windows_1252_is_refused_with_option() -> None:
     assert "line 1 is not UTF-8" in refusal("id,größe\n1,2\n".encode("cp1252"), reading=reading)
 
 
-def test_utf16_without_mark_is_refused_with_option() -> None:
-    data = "user1,Ada\r\nuser2,Grace\r\n".encode("utf-16-be")
-    assert "--encoding utf-16-be" in refusal(data)
-    assert read(data, reading=Reading(encoding="utf-16-be")) == PEOPLE
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32-le"])
+def test_wide_encoding_without_mark_is_refused_with_option(encoding: str) -> None:
+    data = "user1,Ada\r\nАда,Grace\r\n".encode(encoding)  # noqa: RUF001  # these bytes are valid UTF-8 too
+    assert "use --encoding" in refusal(data)
+    assert read(data, reading=Reading(encoding=encoding))[0] == PEOPLE[0]
+
+
+@pytest.mark.parametrize("value", [b"\x01\xff", b"\xc3\xa9\xc3\xa9\xe9", b"\0\0\0\x07"])
+@pytest.mark.parametrize(
+    ("form", "start", "row"),
+    [
+        (Format.tsv, b"", b"=a\t%b\n"),
+        (Format.csv, b"", b"=a,%b\r\n"),
+        (Format.spreadsheet, BYTE_ORDER_MARK, GUARD.encode() + b"=a,%b\r\n"),
+    ],
+)
+def test_bytes_need_a_mark_or_the_option(form: Format, start: bytes, row: bytes, value: bytes) -> None:
+    def rows(data: bytes, encoding: str | None) -> list[tuple[bytes, bytes]]:
+        lines = read_lines(io.BytesIO(start + data), format_of(f"a.{form}", Format.csv), Reading(encoding))
+        return [(line.key, line.value) for line in lines]
+
+    marked = write_row(form)(b"=a", value)
+    assert "--encoding binary" in refusal(start + row % value, form)
+    assert rows(row % value + marked, "binary") == [(b"=a", value)] * 2
+    assert rows(marked, None) == [(b"=a", value)]
+
+
+def test_very_long_line_must_be_utf8_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkv.files.row._LINE_MAX", 5)
+    lines = read_lines(io.BytesIO("a\tééé\n".encode() + b"b\tlong \xe9\n"), Format.tsv)
+    assert b"".join(next(lines).parts or ()) == "ééé".encode()
+    with pytest.raises(ValueError, match="--encoding"):
+        list(next(lines).parts or ())
+
+
+def test_any_field_of_json_must_be_utf8() -> None:
+    assert "line 1 is not UTF-8" in refusal(b'{"id": 1, "city": "Z\xfcrich"}\n', Format.jsonl, Reading(key="id"))
+
+
+def test_lone_carriage_returns_in_json_lines_are_named() -> None:
+    (line,) = read_lines(io.BytesIO(b'{"id": 1}\r{"id": 2}\r'), Format.jsonl, Reading(key="id"))
+    assert "end in a carriage return alone" in line.fault
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Account:;Main\nPeriod:;January\n\nDate;Text;Amount\n02.01.2024;Rent;-800,00\n05.01.2024;Tea;-4,50\n",
+        "Account:;Main\nDate;Text;Amount\n02.01.2024;Rent;-800,00\n05.01.2024;Tea;-4,50\n",
+        "Station,Harbour\nUnit,mm\n\nDate,Rain\n2024-01-01,0.5\n2024-01-02,12.0\n",
+    ],
+)
+def test_labels_above_the_header_are_refused(text: str) -> None:
+    assert "delete the rows above the header" in refusal(text.encode(), reading=Reading(key=ALL_FIELDS))
+
+
+def test_empty_row_above_data_or_with_the_option_is_skipped() -> None:
+    assert len(read(b"id,rain\n\na,1\n\nb,2\nc,3\n", reading=Reading(key=ALL_FIELDS))) == 3
+    assert len(read(b"id,rain\n\na,dry\nb,2\nc,3\n", reading=Reading(key=ALL_FIELDS, header=True))) == 3
 
 
 def test_unknown_or_wrong_encoding_is_refused() -> None:

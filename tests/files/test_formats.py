@@ -45,7 +45,7 @@ def test_tsv_row_is_one_line(rows: list[tuple[bytes, bytes]]) -> None:
 
 
 def test_plain_tsv_text_is_unchanged() -> None:
-    text = b'C:\\new\\table\t"quoted", \\n and \ta TAB\r\n0041\tLATIN CAPITAL LETTER A\nempty\t\n\xc3\xa9\t\xff\n'
+    text = b'C:\\new\\table\t"quoted", \\n and \ta TAB\r\n0041\tLATIN CAPITAL LETTER A\nempty\t\n\xc3\xa9\t\0\n'
     assert b"".join(write_tsv(line.key, line.value) for line in read(text, Format.tsv)) == text
 
 

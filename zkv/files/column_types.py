@@ -160,7 +160,7 @@ class Column:
         if len(possible) > 1 and self._with_mark:
             doubt = f"{self._with_mark} can have decimals or thousands"
             advice = "use --decimal comma or --decimal point"
-            if self._has_commas:  # release 0.2.0 has stored such cells as text
+            if self._has_commas:  # text keeps the cell as it is, and the note names the option
                 return self._as_text(f"{doubt}; {advice}")
             if not expects_points:
                 what = f"column {self.name!r} is ambiguous: {doubt}"

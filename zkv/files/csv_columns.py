@@ -50,6 +50,14 @@ def check_first_row(rows: list[list[str]], fields: tuple[str, ...] | None) -> bo
     return fields is None and first[0] != "_id" and (not titles or values > 0 or any(map(_VALUE.fullmatch, first)))
 
 
+def begins_with_header(rows: list[list[str]]) -> bool:
+    """Whether the first of several rows has only words, and one of them stands above values such as numbers."""
+    first, *others = [[cell.strip() for cell in row] for row in rows]
+    has_words = all(cell.lower() not in _MISSING and not _VALUE.fullmatch(cell) for cell in first)
+    columns = zip(*others, strict=False)
+    return has_words and any(all(map(_VALUE.fullmatch, column)) for column in columns)
+
+
 def _may_be_header(first: list[str], others: list[list[str]]) -> bool:
     """Return whether the values in the first row can be titles: a year above other numbers, or a series of sizes."""
     for place, cell in enumerate(first):

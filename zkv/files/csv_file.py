@@ -1,9 +1,9 @@
 """Encodes and decodes rows as csv (RFC 4180).
 
-`zkv export` writes two columns without a header, and leaves invalid UTF-8 unchanged. An import could mistake some rows
-for text in another encoding, or for text with formula guards (see `formula_guards`). The export marks these rows with
-`DLE b` before the key, where DLE is the byte 0x10; the import then keeps their bytes exactly. In a file for
-spreadsheets, the mark is DLE and a guard: the import removes the guards, and keeps all other bytes.
+`zkv export` writes two columns without a header, and leaves invalid UTF-8 unchanged. It marks each row that is not
+UTF-8 text, or that an import could mistake for text with formula guards (see `formula_guards`). The mark is `DLE b`
+before the key, where DLE is the byte 0x10; the import then keeps the row's bytes exactly. In a file for spreadsheets,
+the mark is DLE and a guard: the import removes the guards, and keeps all other bytes.
 """
 
 import csv
@@ -20,19 +20,17 @@ from zkv import limits
 from zkv.errors import InvalidRequest
 from zkv.files.csv_columns import column_names
 from zkv.files.csv_layout import Layout, has_content, has_titles, layout_of
-from zkv.files.encoding import BINARY, HEAD_BYTES
-from zkv.files.formula_guards import GUARD, guarded, unguarded
+from zkv.files.encoding import BINARY, HEAD_BYTES, require_utf8
+from zkv.files.formula_guards import BYTE_ORDER_MARK, GUARD, guarded, unguarded
 from zkv.files.row import (
     EXACT,
     Line,
     Reading,
-    check_encoding,
     check_title,
     first_chunk,
     further_chunks,
-    has_control_characters,
-    has_other_encoding,
     long_line,
+    needs_mark,
 )
 
 FIELD_CHARACTERS_MAX = 2 * limits.VALUE_BYTES_MAX
@@ -60,13 +58,13 @@ class _Record(NamedTuple):
 def write_csv(key: bytes, value: bytes) -> bytes:
     """Return the row as a line from which an import restores exactly these bytes."""
     name, text = _text(key), _text(value)
-    is_marked = has_other_encoding(key, value) or key.startswith(EXACT) or GUARD in name or GUARD in text
+    is_marked = needs_mark(key, value) or key.startswith(EXACT) or GUARD in name or GUARD in text
     return _line(_EXACT_TEXT + name if is_marked else name, text)
 
 
 def write_spreadsheet(key: bytes, value: bytes) -> bytes:
     """Return the row as `write_csv` does, but with guards so that a spreadsheet runs no cell as a formula."""
-    is_marked = has_other_encoding(key, value) or key.startswith(EXACT[:1])
+    is_marked = needs_mark(key, value) or key.startswith(EXACT[:1])
     return _line(_EXACT_GUARDED * is_marked + guarded(_text(key)), guarded(_text(value)))
 
 
@@ -112,16 +110,21 @@ def read_csv(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
     InvalidRequest if the file as a whole is ambiguous.
     """
     csv.field_size_limit(FIELD_CHARACTERS_MAX)
+    is_binary = reading.encoding == BINARY
+    is_for_spreadsheets = is_binary and source.peek().startswith(BYTE_ORDER_MARK)
+    if is_for_spreadsheets:  # the byte order mark and the guards of such an export are no bytes of its rows
+        source.read(len(BYTE_ORDER_MARK))
     head, layout = source.peek(), csv_layout(source, reading)
     if reading.key is None and reading.header is None:
         check_title(head, b",;\t", "delete it, or use --no-header to import it")
-    is_checked = reading.encoding != BINARY and not has_control_characters(head)
     text = io.TextIOWrapper(source, encoding="utf-8", errors="surrogateescape", newline="")
     for _ in range(layout.skipped):
         text.readline()
     records = _records(text, layout, has_long_rows=reading.key is None and layout.delimiter == ",")
-    if reading.encoding != BINARY:
+    if not is_binary or is_for_spreadsheets:
         records = map(_without_guards if reading.key is None else _fields_without_guards, records)
+    if not is_binary:
+        records = map(_checked_text, records)
     to_line = _row_reader(records, layout, reading)
     for record in records:
         if record.fault:
@@ -129,8 +132,14 @@ def read_csv(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
         elif record.parts is not None:
             yield long_line(record.number, _bytes(record.fields[0]), record.parts)
         elif has_content(record.fields):
-            line = to_line(record)
-            yield check_encoding(line) if is_checked and not record.fields[0].startswith(_EXACT_TEXT) else line
+            yield to_line(record)
+
+
+def _checked_text(record: _Record) -> _Record:
+    """Return the record. Raises InvalidRequest if it is not UTF-8 and has no mark."""
+    if record.fields and record.parts is None and not record.fields[0].startswith(_EXACT_TEXT):
+        require_utf8(record.number, _bytes(" ".join(record.fields)))
+    return record
 
 
 def _fields_without_guards(record: _Record) -> _Record:
@@ -169,10 +178,8 @@ def _row_reader(records: Iterator[_Record], layout: Layout, reading: Reading) ->
         first = next((record for record in records if has_content(record.fields) or record.fault), None)
     if reading.key is None or (layout.has_header and first is None):
         return _pair
-    if first is not None:
-        if first.fault:
-            raise InvalidRequest(f"the header is not valid csv: {first.fault}", advice=f"correct line {first.number}")
-        _check_text(first, reading)
+    if first is not None and first.fault:
+        raise InvalidRequest(f"the header is not valid csv: {first.fault}", advice=f"correct line {first.number}")
     columns = column_names(None if first is None else first.fields, layout.width, reading)
     advice = f"name all with {'--header --fields' if layout.has_header else '--fields'}"
     fewest = len(columns)  # cells in a row so far
@@ -192,16 +199,9 @@ def _row_reader(records: Iterator[_Record], layout: Layout, reading: Reading) ->
         try:
             return Line(number, _bytes(key), json.dumps(row, ensure_ascii=False).encode())
         except UnicodeEncodeError:
-            _check_text(record, reading)
             return Line(number, b"", b"", "a JSON object cannot have invalid UTF-8")
 
     return to_line
-
-
-def _check_text(record: _Record, reading: Reading) -> None:
-    """Raises InvalidRequest if the row looks like text in an encoding other than UTF-8."""
-    if reading.encoding != BINARY:
-        check_encoding(Line(record.number, b"", _bytes(" ".join(record.fields))))
 
 
 class _LongRow(Exception):

@@ -3,11 +3,12 @@
 import csv
 import io
 import re
+from itertools import dropwhile
 from operator import ne
 from typing import NamedTuple
 
 from zkv.errors import InvalidRequest
-from zkv.files.csv_columns import COMMON_TITLES, check_first_row
+from zkv.files.csv_columns import COMMON_TITLES, begins_with_header, check_first_row
 from zkv.files.row import Reading
 
 _DELIMITERS = {",": "comma", ";": "semicolon", "\t": "tab", "|": "pipe"}
@@ -48,7 +49,8 @@ def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
         _check_spaces(head, delimiter, is_whole=is_whole)
     skips_spaces = len(delimiter) == 2
     delimiter = delimiter[0]
-    rows = _rows(head, delimiter, is_whole=is_whole, skips_spaces=skips_spaces)
+    all_rows = _all_rows(head, delimiter, is_whole=is_whole, skips_spaces=skips_spaces)
+    rows = list(filter(has_content, all_rows))
     has_header, is_unsure = reading.header, False
     if has_header is None:
         has_header = reading.key is not None and reading.fields is None
@@ -60,6 +62,8 @@ def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
         has_key_title = bool(reading.key) and has_header and reading.key in map(str.strip, rows[0])
         if reading.header is None and not has_key_title:
             is_unsure = check_first_row(rows, reading.fields)
+        if reading.header is None and has_header and not has_key_title:
+            _check_labels(all_rows)
     width = max(map(len, rows), default=0)
     return Layout(delimiter, skips_spaces, has_header, int(separator is not None), width, is_unsure)
 
@@ -117,11 +121,28 @@ def _check_pairs(rows: Rows, head: str, reading: Reading) -> None:
 
 
 def _check_header(rows: Rows) -> None:
-    """Raise InvalidRequest if the first row looks like a title above the header: it has one field, most have more."""
+    """Raise InvalidRequest if the first row seems to stand above the header, because most rows have more fields."""
     if rows and not any(rows[0][1:]) and sum(any(row[1:]) for row in rows) * 2 > len(rows):
         raise InvalidRequest(
             f"the first row looks like a title: {rows[0][0]}",
             advice="delete the rows above the header, or use --no-header if the file has none",
+        )
+    width = max(place for place, cell in enumerate(rows[0], 1) if cell)
+    if sum(any(row[width:]) for row in rows) * 2 > len(rows):
+        raise InvalidRequest(
+            f"the first row has fewer columns than most rows: {', '.join(rows[0])}",
+            advice="delete the rows above the header; if this row is the header, give each column a title",
+        )
+
+
+def _check_labels(all_rows: Rows) -> None:
+    """Raise InvalidRequest if a header follows the first empty row, as it does below lines of labels."""
+    from_first = dropwhile(lambda row: not has_content(row), all_rows)
+    below = list(filter(has_content, dropwhile(has_content, from_first)))
+    if below and begins_with_header(below):
+        raise InvalidRequest(
+            f"a row below an empty one looks like the header: {', '.join(below[0])}",
+            advice="delete the rows above the header, or use --header if the first row is the header",
         )
 
 
@@ -140,7 +161,12 @@ def _is_header(rows: Rows, head: str) -> bool:
 
 
 def _rows(head: str, delimiter: str, *, is_whole: bool, skips_spaces: bool = False) -> Rows:
-    """Parse the beginning of a file with this delimiter, and return the rows that are not empty.
+    """Return those of `_all_rows` that are not empty."""
+    return list(filter(has_content, _all_rows(head, delimiter, is_whole=is_whole, skips_spaces=skips_spaces)))
+
+
+def _all_rows(head: str, delimiter: str, *, is_whole: bool, skips_spaces: bool) -> Rows:
+    """Parse the beginning of a file with this delimiter.
 
     Unless `is_whole`, the last of several rows is left out, because it may be cut. A csv error ends the list early.
     """
@@ -149,7 +175,7 @@ def _rows(head: str, delimiter: str, *, is_whole: bool, skips_spaces: bool = Fal
         rows.extend(csv.reader(io.StringIO(head, newline=""), delimiter=delimiter, skipinitialspace=skips_spaces))
     except csv.Error:
         return rows
-    return [row for row in (rows if is_whole or len(rows) == 1 else rows[:-1]) if has_content(row)]
+    return rows if is_whole or len(rows) == 1 else rows[:-1]
 
 
 def _delimiter(head: str, *, is_whole: bool) -> str:

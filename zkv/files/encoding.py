@@ -1,13 +1,14 @@
-"""Reads a file as UTF-8, whatever its encoding."""
+"""Reads a file as UTF-8, or in the encoding that its byte order mark or an option names."""
 
 import codecs
 import io
+import re
 from typing import BinaryIO, Final
 
 from zkv.errors import InvalidRequest
 
 BINARY: Final = "binary"  # as an encoding: keep the bytes
-HEAD_BYTES: Final = 16 * 1024  # enough to recognize the encoding, the delimiter and a header
+HEAD_BYTES: Final = 16 * 1024  # enough to recognize the delimiter and a header
 _BUFFER_BYTES = 4 * HEAD_BYTES  # a head that is converted to UTF-8 fits into it
 _MARKS = (
     (codecs.BOM_UTF32_LE, "utf-32"),  # before UTF-16, because it begins with that mark
@@ -15,19 +16,41 @@ _MARKS = (
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
+_EXPORTED_BYTES = re.compile(rb"\"?\x10[b']")  # the mark of an exported row that is not text
+_ADVICE: Final = (
+    "use --encoding with the encoding of the file, such as cp1252 for Western text from Windows, utf-16-le or "
+    "utf-16-be; or --encoding binary to keep the bytes, as of an export"
+)
 
 
 def utf8_source(source: BinaryIO, encoding: str | None) -> io.BufferedReader:
     """Return the file as a UTF-8 stream without a byte order mark. Its `peek` returns the beginning of the file.
 
-    Without an encoding, the byte order mark decides, and bytes that are invalid UTF-8 are kept. With BINARY, all bytes
-    are kept, also a mark. Raises InvalidRequest if the encoding is unknown or does not fit.
+    Without an encoding, the byte order mark decides. UTF-8 is passed on unchecked, because an export can have marked
+    rows of any bytes; the readers call `require_utf8` for the other rows. With BINARY, all bytes are kept, also a byte
+    order mark. Raises InvalidRequest if the encoding is unknown or does not fit.
     """
     head = _head(source)
     if encoding == BINARY:
         return io.BufferedReader(_Utf8(source, head), _BUFFER_BYTES)
     name = _marked_encoding(head) if encoding is None else _checked_name(encoding)
     return io.BufferedReader(_Utf8(source, head, name, skip=codecs.BOM_UTF8), _BUFFER_BYTES)
+
+
+def require_utf8(number: int, row: bytes) -> None:
+    """Raise InvalidRequest, which names `--encoding`, unless the row in line `number` is UTF-8."""
+    try:
+        row.decode()
+    except UnicodeDecodeError as error:
+        raise InvalidRequest(f"line {number} is not UTF-8 (byte 0x{row[error.start]:02x})", advice=_ADVICE) from error
+
+
+def is_text(data: bytes) -> bool:
+    """Whether the bytes are UTF-8 without NUL. An export marks each row that has other bytes."""
+    try:
+        return "\0" not in data.decode()
+    except UnicodeDecodeError:
+        return False
 
 
 def _head(source: BinaryIO) -> bytes:
@@ -55,22 +78,17 @@ def _checked_name(encoding: str) -> str:
 
 
 def _marked_encoding(head: bytes) -> str | None:
+    """Return the encoding that the byte order mark names, or None for UTF-8.
+
+    Raises InvalidRequest if the first line has a NUL: UTF-16 without a mark would often pass as valid UTF-8.
+    """
     for mark, name in _MARKS:
-        if head.startswith(mark) and b"\0" in head:  # binary data can begin like a mark
+        if head.startswith(mark):
             return name
-    for name in ("utf-16-le", "utf-16-be"):
-        if b"\0" in head and _is_text(head, name):
-            raise InvalidRequest(
-                "the file looks like UTF-16 without a byte order mark",
-                advice=f"use --encoding {name}, or --encoding binary to keep the bytes",
-            )
+    first = head.removeprefix(codecs.BOM_UTF8).partition(b"\n")[0]
+    if b"\0" in first and not _EXPORTED_BYTES.match(first):
+        raise InvalidRequest("line 1 is not UTF-8 text (byte 0x00)", advice=_ADVICE)
     return None
-
-
-def _is_text(head: bytes, encoding: str) -> bool:
-    """Whether the bytes are lines of printable Latin text in this encoding."""
-    text = head.decode(encoding, "replace")
-    return "\n" in text and max(text) <= "\xff" and text.translate(dict.fromkeys(b"\t\r\n")).isprintable()
 
 
 class _Utf8(io.RawIOBase):
@@ -106,6 +124,4 @@ class _Utf8(io.RawIOBase):
         try:
             return self._decoder.decode(chunk, final=self._is_finished).encode()
         except UnicodeError as error:
-            raise InvalidRequest(
-                f"the file is not {self._encoding}: {error}", advice="use --encoding with the encoding of the file"
-            ) from error
+            raise InvalidRequest(f"the file is not {self._encoding}: {error}", advice=_ADVICE) from error

@@ -17,12 +17,14 @@ import msgspec
 
 from zkv import limits
 from zkv.errors import InvalidRequest
+from zkv.files.encoding import BINARY, require_utf8
 from zkv.files.json_arrays import elements
 from zkv.files.json_wrappers import NumberedLine, separate_lines, wrapper_advice
-from zkv.files.row import ALL_FIELDS, Line, Reading, check_encoding, long_line, long_lines_of
+from zkv.files.row import ALL_FIELDS, Line, Reading, long_line, long_lines_of
 
 _DOCUMENT_CHUNKS_MAX = 128 * 1024 * 1024 // limits.PIECE_BYTES  # escapes can make JSON six times as large as BSON
 _BEFORE_LONG_VALUE, _AFTER_LONG_VALUE = b', "value_base64": "', b'"}'
+_LONE_RETURN = re.compile(rb"\}[ \t]*\r\s*\{")  # between two objects of one line
 _CONSTANT = re.compile(rb'(?:"(?:[^"\\]++|\\.)*+"|[^"NI]++)*+(NaN|Infinity)')  # outside strings
 
 
@@ -66,7 +68,7 @@ def read_json(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
     """Yield a Line for each object of a JSON array, or of a file with one object on each line.
 
     An invalid object gives a Line with a `fault`. Raises InvalidRequest if the objects have other fields than key and
-    value and `reading.key` is not set, or if the file is an invalid array or has another encoding.
+    value and `reading.key` is not set, or if the file is an invalid array or is not UTF-8.
     """
     objects: Iterator[NumberedLine]
     if reading.records is not None or source.peek().lstrip().startswith(b"["):
@@ -74,16 +76,18 @@ def read_json(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
     else:
         objects = separate_lines(enumerate(long_lines_of(source), 1))
     is_first = True
-    for number, (text, rest) in objects:
+    for number, (start, further) in objects:
+        text, rest = start, further
+        if rest is not None and reading.key == ALL_FIELDS:
+            text, rest = b"".join([text, *islice(rest, _DOCUMENT_CHUNKS_MAX)]), None
+        if rest is None and reading.encoding != BINARY:
+            require_utf8(number, text)
         try:
             if rest is not None and reading.key is None:
                 yield _long_row(number, text, rest)
-            elif rest is not None and reading.key == ALL_FIELDS:
-                yield _row_of_fields(number, b"".join([text, *islice(rest, _DOCUMENT_CHUNKS_MAX)]), ALL_FIELDS)
             else:
                 yield _own_row(number, text) if reading.key is None else _row_of_fields(number, text, reading.key)
         except (ValueError, RecursionError) as error:
-            check_encoding(Line(number, text, b""))
             if is_first and reading.key is None:
                 _check_fields(text)
             yield Line(number, b"", b"", _fault(text, error, may_wrap=number == 1 and reading.records is None))
@@ -91,6 +95,8 @@ def read_json(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
 
 
 def _fault(text: bytes, error: Exception, *, may_wrap: bool) -> str:
+    if _LONE_RETURN.search(text):
+        return "the lines end in a carriage return alone; save the file with Windows or Unix line ends"
     if constant := _CONSTANT.match(text):
         name = constant[1].decode()
         return f'{name} is no JSON value: write null, or in a document {{"$numberDouble": "{name}"}}'

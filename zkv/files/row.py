@@ -1,15 +1,15 @@
 """One row of a file, and the options that settle how a file is read."""
 
 import re
+from codecs import BOM_UTF8
 from collections.abc import Iterator
 from typing import IO, Final, NamedTuple
 
 from zkv import limits
 from zkv.errors import InvalidRequest
+from zkv.files.encoding import is_text
 
 _LINE_MAX = 8 * limits.VALUE_BYTES_MAX  # at most this many bytes or characters of one line are read at once
-_CONTROL = re.compile(rb"[\x00-\x08\x0e-\x19\x7f]")  # text files have none
-_BYTE_ORDER_MARKS = (b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff")
 ALL_FIELDS: Final = ""  # as `Reading.key`: no field is the key
 EXACT: Final = b"\x10b"  # before a key: the row has exactly these bytes
 
@@ -91,39 +91,6 @@ def check_title(head: bytes, delimiters: bytes, advice: str) -> None:
         raise InvalidRequest(f"the first row looks like a title: {text}", advice=advice)
 
 
-def has_control_characters(data: bytes) -> bool:
-    """Whether the bytes have control characters that text files do not have."""
-    return _CONTROL.search(data) is not None
-
-
-def is_other_encoding(row: bytes) -> bool:
-    """Whether the bytes look like text in an encoding other than UTF-8, such as Windows-1252."""
-    if row.isascii() or has_control_characters(row):
-        return False
-    text = row.decode(errors="replace")
-    invalid = text.count("\ufffd")
-    return invalid > sum(character > "\x7f" for character in text) - invalid
-
-
-def check_encoding(line: Line) -> Line:
-    """Return the line. Raises InvalidRequest if it looks like text in an encoding other than UTF-8."""
-    if line.key.isascii() and line.value.isascii():
-        return line
-    row = b"%b %b" % (line.key, line.value)
-    try:
-        row.decode()
-    except UnicodeDecodeError as error:
-        if is_other_encoding(row):
-            raise InvalidRequest(
-                f"line {line.number} is not UTF-8 (byte 0x{row[error.start]:02x})",
-                advice="use --encoding with the encoding of the file, such as cp1252 for Western text from Windows, or "
-                "--encoding binary to keep the bytes",
-            ) from error
-    return line
-
-
-def has_other_encoding(key: bytes, value: bytes) -> bool:
-    """Whether an import could take the row for text in another encoding."""
-    if key.isascii() and value.isascii():
-        return False
-    return key.startswith(_BYTE_ORDER_MARKS) or is_other_encoding(b"%b %b" % (key, value))
+def needs_mark(key: bytes, value: bytes) -> bool:
+    """Whether an import would refuse the row as no text, or take the start of its key for a byte order mark."""
+    return key.startswith(BOM_UTF8) or not is_text(key) or not is_text(value)

@@ -5,6 +5,7 @@ character is DLE (0x10), a rare control character: `DLE n` is a newline, `DLE t`
 `DLE b` before a key states that the row has exactly these bytes. Rows without it can come from a spreadsheet.
 """
 
+import codecs
 import re
 from collections.abc import Iterable, Iterator
 from io import BufferedReader
@@ -13,17 +14,15 @@ from itertools import chain
 from zkv import limits
 from zkv.errors import InvalidRequest
 from zkv.files.csv_layout import has_titles
-from zkv.files.encoding import BINARY
+from zkv.files.encoding import BINARY, require_utf8
 from zkv.files.row import (
     EXACT,
     Line,
     Reading,
-    check_encoding,
     check_title,
-    has_control_characters,
-    has_other_encoding,
     long_line,
     long_lines_of,
+    needs_mark,
 )
 
 _DLE, _NEWLINE, _TAB = b"\x10", b"\n", b"\t"
@@ -41,12 +40,11 @@ def write_tsv(key: bytes, value: bytes) -> bytes:
 def write_exact_tsv(key: bytes, value: bytes) -> bytes:
     """Encode the row as a tsv line from which an import restores exactly these bytes.
 
-    The line begins with `DLE b` if an import could mistake it for spreadsheet output or for another encoding.
+    The line begins with `DLE b` if it is not UTF-8 text, or if an import could mistake it for spreadsheet output.
     """
     line = write_tsv(key, value)
-    is_like_utf16 = {key[:1], key[-1:], value[:1], value[-1:]} == {b"\0"}
-    is_like_windows = value.endswith(b"\r") or has_other_encoding(key, value)
-    return EXACT + line if is_like_utf16 or is_like_windows or _has_quotes(key, value, is_windows=False) else line
+    is_like_spreadsheet = value.endswith(b"\r") or _has_quotes(key, value, is_windows=False)
+    return EXACT + line if is_like_spreadsheet or needs_mark(key, value) else line
 
 
 def write_long_tsv(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
@@ -63,19 +61,34 @@ def read_tsv(source: BufferedReader, reading: Reading) -> Iterator[Line]:
     """
     head, is_exact = source.peek(), reading.encoding == BINARY
     is_windows = not is_exact and _DLE not in head and 0 < head.count(_NEWLINE) == head.count(b"\r\n")
-    is_checked = not is_exact and not has_control_characters(head)
     if not is_exact:
         _check_line_ends(head)
         check_title(head, _TAB, "delete it, or use --encoding binary to import it")
     if is_windows:
         _check_header(head)
     for number, (text, rest) in enumerate(long_lines_of(source), 1):
+        is_checked = not is_exact and not text.startswith(EXACT)
         if rest is not None:
-            yield _long_row(number, text, rest, is_windows=is_windows)
+            yield _long_row(number, text, _checked_rest(text, rest) if is_checked else rest, is_windows=is_windows)
             continue
+        if is_checked:
+            require_utf8(number, text)
         line = _row(number, text.removesuffix(_NEWLINE), is_windows=is_windows, is_exact=is_exact)
         if line is not None:
-            yield check_encoding(line) if is_checked and not text.startswith(EXACT) else line
+            yield line
+
+
+def _checked_rest(start: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
+    """Yield the chunks that follow the start of a very long line. Raises ValueError if the line is not UTF-8."""
+    decode = codecs.getincrementaldecoder("utf-8")().decode
+    try:
+        decode(start)
+        for chunk in rest:
+            decode(chunk)
+            yield chunk
+        decode(b"", True)
+    except UnicodeDecodeError:
+        raise ValueError("the line is not UTF-8; use --encoding with the encoding of the file, or binary") from None
 
 
 def _row(number: int, text: bytes, *, is_windows: bool, is_exact: bool) -> Line | None:

@@ -20,7 +20,7 @@ from zkv.errors import InvalidRequest
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-MAGIC: Final = b"zkv backup E\n"  # to release 0.2.0, another format version
+MAGIC: Final = b"zkv backup E\n"  # the letter takes the place of the version of an unencrypted backup
 KEY_VARIABLE: Final = "ZKV_BACKUP_KEY"
 CHUNK_BYTES = 256 * 1024  # before encryption; a part of the format
 _KEY_BYTES: Final = 32

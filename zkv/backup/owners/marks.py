@@ -4,7 +4,7 @@
 .zkv-MS.adopted-by-CLUSTER   a firm claim; MS is its time in milliseconds since 1970
 .zkv-MS.restored-by-CLUSTER  the claim of a restore
 
-One listing shows them all, also for backups that are damaged or have another key. Earlier releases ignore them.
+One listing shows them all, also for backups that are damaged or have another key.
 """
 
 import re

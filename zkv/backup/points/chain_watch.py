@@ -2,7 +2,7 @@
 
 A writer knows the sizes of the files that it has written. For its successor, it leaves a *total* in the log from time
 to time. That is an empty file ID-BYTES.total, which says how many bytes the chain of the point ID has. Of a file that
-neither the writer nor a total knows, the end is read once. Earlier releases write no totals, and ignore them.
+neither the writer nor a total knows, the end is read once. An old chain has no totals.
 """
 
 import re

@@ -346,8 +346,7 @@ def _node_id(node: str) -> NodeId:
 def require_one_line(*names: object) -> None:
     """Raise InvalidRequest if a new name contains a line end.
 
-    The messages themselves accept a trailing line end. Releases up to 0.2.0 have stored such names, and these must
-    remain usable.
+    The messages themselves accept a trailing line end. Stored names can have one, and must remain usable.
     """
     for name in names:
         if isinstance(name, str) and "\n" in name:

@@ -19,7 +19,7 @@ from zkv.core.shardmap import creation_options
 from zkv.core.shardmap.messages import Address, MapSnapshot, MapVersion, Name, Partitioner
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
-DAMAGED_ROWS = -2  # see ShardReport; a coordinator of protocol 6 would refuse a further field
+DAMAGED_ROWS = -2  # in place of a number of rows, marks a damaged replica; see ShardReport
 
 
 class Hello(Message, tag=40, frozen=True, gc=False):
@@ -44,7 +44,7 @@ class Welcome(Message, tag=41, frozen=True, gc=False):
 class MapRequest(Message, tag=42, frozen=True, gc=False):
     """Client to a coordinator or a node: request the whole map.
 
-    Since protocol version 3, a coordinator that has lost its map also sends it to the nodes.
+    A coordinator that has lost its map also sends it to the nodes.
     """
 
     id: int
@@ -60,7 +60,7 @@ class MapAnswer(Message, tag=43, frozen=True, gc=False):
 class RecoverMap(Message, tag=90, frozen=True, gc=False):
     """Client to a coordinator without a map: rebuild the map of `cluster` from the nodes that have registered.
 
-    What is missing is left out, or stays in the map as down. Protocol version 3.
+    What is missing is left out, or stays in the map as down.
     """
 
     id: int
@@ -102,7 +102,7 @@ class DropTable(Message, tag=45, frozen=True, gc=False):
 class DropTableById(DropTable, tag=108, frozen=True, gc=False):
     """Drop the table only if it has this id, so that a retry cannot drop a later table of that name.
 
-    `table_id` 0: drop nothing; the reply names a map version that has the id. Protocol version 4.
+    `table_id` 0: drop nothing; the reply names a map version that has the id.
     """
 
     table_id: TableId
@@ -131,11 +131,11 @@ class StatsRequest(Message, tag=48, frozen=True, gc=False):
 
 
 class ClockRequest(StatsRequest, tag=190, frozen=True, gc=False):
-    """Client to a node or a coordinator: request only the metric `clock`, its time of day. Protocol version 6."""
+    """Client to a node or a coordinator: request only the metric `clock`, its time of day."""
 
 
 class LossRequest(StatsRequest, tag=249, frozen=True, gc=False):
-    """Client to a node: request only the metric `losses`, what its damaged replicas have given up. Protocol version 7.
+    """Client to a node: request only the metric `losses`, what its damaged replicas have given up.
 
     "accept" also makes its damaged replica of `shard` the only member. The client repeats that until the map has the
     membership `version`. "promote" does the same for a sound replica that finds no leader.
@@ -182,7 +182,7 @@ class RecoverShard(Message, tag=92, frozen=True, gc=False):
     """Client to coordinator: continue a shard that lost a majority of its disks with the copy on `node`.
 
     The reply says whether the command was sent to the node. The client repeats the request until the map shows the
-    result. Protocol version 3.
+    result.
     """
 
     id: int
@@ -220,7 +220,7 @@ class MergeTable(Message, tag=86, frozen=True, gc=False):
 class MoveReplica(Message, tag=94, frozen=True, gc=False):
     """Client to coordinator: move the shard's replica on `source` to `target`.
 
-    Done once the move is planned. It then continues as an operator. Since protocol version 3.
+    Done once the move is planned. It then continues as an operator.
     """
 
     id: int
@@ -230,10 +230,7 @@ class MoveReplica(Message, tag=94, frozen=True, gc=False):
 
 
 class MoveLeadership(Message, tag=95, frozen=True, gc=False):
-    """Client to coordinator: let the voter on `target` lead the shard. Done once the map shows it.
-
-    Since protocol version 3.
-    """
+    """Client to coordinator: let the voter on `target` lead the shard. Done once the map shows it."""
 
     id: int
     shard: ShardId
@@ -279,7 +276,7 @@ class ShardReport(Report, frozen=True, gc=False):
 
     @property
     def is_damaged(self) -> bool:
-        """Whether the replica is damaged (rule 77). Nodes of protocol 6 do not report that."""
+        """Whether the replica is damaged (rule 77)."""
         return self.rows == DAMAGED_ROWS
 
 
@@ -305,7 +302,7 @@ class Registered(Message, tag=61, frozen=True, gc=False):
 
 
 class RegisteredAgain(Message, tag=124, frozen=True, gc=False):
-    """Like Registered, for a large map. A node without this version requests the map. Protocol version 4."""
+    """Like Registered, for a large map. A node without this version requests the map."""
 
     cluster: int
     map: MapVersion
@@ -335,7 +332,7 @@ class NodeHeartbeat(Report, tag=63, frozen=True, gc=False):
 
 
 class VersionedHeartbeat(NodeHeartbeat, tag=106, frozen=True, gc=False):
-    """A heartbeat that also reports `highest_version`, as VersionedDeletion does. Protocol version 4.
+    """A heartbeat that also reports `highest_version`, as VersionedDeletion does.
 
     A node sends these after each registration until one is acknowledged, because the coordinator may have lost its map.
     """
@@ -350,7 +347,7 @@ class ShardStats(Report, frozen=True, gc=False):
     `size_split_key`: a partition key that halves the bytes. `bytes`: keys and values; -1: this range is not counted
     yet. `requests`: operations per second; -1: not known yet. `sampled`: operations with known keys; 0: too few.
     `load_split_key`: a border that lowers the work of the busier side; b"": no key does.
-    `writes`: the part of `requests` that every replica applies; -1: not known, as from a node before protocol 8.
+    `writes`: the part of `requests` that every replica applies; -1: not known.
     `writes_tenants`: writes of tenants are most of its work.
     """
 
@@ -366,17 +363,14 @@ class ShardStats(Report, frozen=True, gc=False):
 
 
 class ShardStatsReport(Report, tag=58, frozen=True, gc=False):
-    """Node to coordinator, periodically: the size and load of each shard that it leads. Protocol version 2."""
+    """Node to coordinator, periodically: the size and load of each shard that it leads."""
 
     node: NodeId
     sizes: tuple[ShardStats, ...]
 
 
 class StatsWithFastWrites(ShardStatsReport, tag=125, frozen=True, gc=False):
-    """A ShardStatsReport that also names the shards that are written too fast for a copy to catch up.
-
-    Protocol version 4.
-    """
+    """A ShardStatsReport that also names the shards that are written too fast for a copy to catch up."""
 
     too_fast: tuple[ShardId, ...]
 
@@ -384,7 +378,7 @@ class StatsWithFastWrites(ShardStatsReport, tag=125, frozen=True, gc=False):
 class UnreachablePeers(Report, tag=91, frozen=True, gc=False):
     """Node to coordinator, every 2 s while there are any: the peers that acknowledge none of its messages.
 
-    `hears` says whether the node has received anything from any peer lately. Protocol version 3.
+    `hears` says whether the node has received anything from any peer lately.
     """
 
     node: NodeId
@@ -424,7 +418,7 @@ class DropShard(Message, tag=66, frozen=True, gc=False):
 
 
 class CloseShard(Message, tag=220, frozen=True, gc=False):
-    """Coordinator to leader: the table is being dropped, so refuse all later writes (rule 38). Protocol version 5.
+    """Coordinator to leader: the table is being dropped, so refuse all later writes (rule 38).
 
     `has_lost_majority`: the shard can commit nothing more, so each voter that is left only looks for commit records.
     """
@@ -482,7 +476,7 @@ class MergeShard(Message, tag=85, frozen=True, gc=False):
 class PromoteReplica(Message, tag=93, frozen=True, gc=False):
     """Coordinator to node: make the replica the only voter of its shard, with this membership version.
 
-    The other voters are lost, and an operator has accepted that. Protocol version 3.
+    The other voters are lost, and an operator has accepted that.
     """
 
     incarnation: int
@@ -504,7 +498,7 @@ class ReplicaDeleted(Message, tag=68, frozen=True, gc=False):
 
 
 class VersionedDeletion(ReplicaDeleted, tag=107, frozen=True, gc=False):
-    """A ReplicaDeleted that also bounds the row versions of deleted replicas (rule 37). Protocol version 4.
+    """A ReplicaDeleted that also bounds the row versions of deleted replicas (rule 37).
 
     No replica that the node has deleted can have given a version above `highest_version`.
     """

@@ -12,8 +12,8 @@ FAULTS = (
         (
             Edit(
                 "zkv/core/coordinator/admin/drops.py",
-                "changeset.close_table(table)",
-                "self._begin_deletion(changeset, table)",
+                "changeset.close_table(table)\n        for table in self._closings.forgotten",
+                "self._begin_deletion(changeset, table)\n        for table in self._closings.forgotten",
             ),
         ),
         seeds=300,

@@ -6,7 +6,6 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from datetime import timedelta
-from importlib import import_module
 from typing import Any, get_args
 
 import pytest
@@ -23,23 +22,6 @@ WITHOUT_TWIN |= {"AsyncDocumentCursor.aclose", "AsyncFoundDocuments.aclose", "As
 WITHOUT_TWIN |= {"AsyncPipelineResults.aclose"}
 WITHOUT_TWIN |= {f"ValueReader.{name}" for name in ("read1", "peek", "readable", "seekable")}  # of `io` only
 WITHOUT_TWIN |= {"ValueWriter.writable"}
-OF_RELEASE = {
-    "aio": "AsyncClient",
-    "async_documents": "AsyncCollection AsyncDatabase AsyncFoundDocuments",
-    "async_locks": "AsyncLock",
-    "async_transaction": "AsyncTransaction",
-    "documents": "Collection Database FoundDocuments",
-    "future": "ResultFuture",
-    "iterators.changes": "AsyncChangeIterator ChangeIterator",
-    "leases.async_lease": "AsyncLease",
-    "leases.lease": "Lease",
-    "locks": "Lock",
-    "pipeline": "Pipeline",
-    "scan_iterators": "AsyncScanIterator ScanIterator",
-    "snapshots.async_snapshot": "AsyncSnapshot",
-    "snapshots.snapshot": "Snapshot",
-    "transaction": "Transaction",
-}
 
 
 def members(kind: type) -> dict[str, Any]:
@@ -115,12 +97,6 @@ def test_each_class_that_a_method_returns_is_exported() -> None:
     methods = [one for kind in kinds for one in members(kind).values() if inspect.isfunction(one)]
     returned = {kind for one in methods for kind in classes_in(inspect.signature(one).return_annotation)}
     assert {kind for kind in returned if kind.__module__.startswith("zkv")} <= set(CLASSES.values())
-
-
-@pytest.mark.parametrize("module", OF_RELEASE)
-def test_classes_keep_the_import_paths_of_the_release(module: str) -> None:
-    for name in OF_RELEASE[module].split():
-        assert getattr(import_module(f"zkv.client.{module}"), name) is CLASSES[name]
 
 
 def test_import_of_the_package_loads_no_client() -> None:

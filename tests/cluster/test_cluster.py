@@ -56,7 +56,7 @@ def test_idle_cluster_does_not_poll_the_map(cluster: Cluster) -> None:
         assert received.get("MapRequest", 0) == received_before.get("MapRequest", 0), name
         assert received.get("MapAnswer", 0) == received_before.get("MapAnswer", 0), name
         if name in NODES:
-            assert received["Beacon"] > received_before["Beacon"], "beacons keep the map up to date"
+            assert received["MapVersion"] > received_before["MapVersion"], "broadcasts keep the map up to date"
 
 
 def test_stale_map_is_corrected_by_the_next_reply(cluster: Cluster) -> None:

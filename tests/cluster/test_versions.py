@@ -13,6 +13,7 @@ from tests.cluster.waits import wait_until
 from zkv.cli.main import run
 from zkv.core.protocol import versions
 from zkv.core.protocol.frames import PeerFrame
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.errors import ProtocolError
 from zkv.exit_codes import Exit
 from zkv.ids import NodeId
@@ -29,6 +30,8 @@ versions.PROTOCOL_VERSION = int(sys.argv.pop(1))
 main()
 """
 _START_S = 60.0
+NEIGHBOURS = (PROTOCOL_VERSION - 1, PROTOCOL_VERSION + 1)
+TOO_NEW = PROTOCOL_VERSION + 2
 
 
 def with_version(protocol: int, command: list[str]) -> list[str]:
@@ -38,7 +41,7 @@ def with_version(protocol: int, command: list[str]) -> list[str]:
     return [python, "-c", RUN_WITH_VERSION, str(protocol), *arguments]
 
 
-@pytest.mark.parametrize("protocol", [9, 11])
+@pytest.mark.parametrize("protocol", NEIGHBOURS)
 def test_node_one_version_apart_is_a_full_member(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, protocol: int
 ) -> None:
@@ -62,7 +65,7 @@ def test_node_one_version_apart_is_a_full_member(
 
 def test_coordinator_one_version_ahead_is_accepted(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     usual = cluster.command
-    monkeypatch.setattr(cluster, "command", lambda name: with_version(11, usual(name)))
+    monkeypatch.setattr(cluster, "command", lambda name: with_version(PROTOCOL_VERSION + 1, usual(name)))
     cluster.kill("coordinator")
     cluster.start("coordinator")
     with cluster.client(timeout_s=30) as client:
@@ -76,9 +79,9 @@ def test_coordinator_one_version_ahead_is_accepted(cluster: Cluster, monkeypatch
 
 def test_node_two_versions_apart_is_refused_at_start(cluster: Cluster) -> None:
     cluster.kill("node1")
-    command = with_version(12, cluster.command("node1"))
+    command = with_version(TOO_NEW, cluster.command("node1"))
     completed = subprocess.run(command, capture_output=True, text=True, timeout=_START_S, check=False)
-    line = "node node1 speaks protocol 12, this coordinator 10: more than one version apart they do not work together"
+    line = f"node node1 speaks protocol {TOO_NEW}, this coordinator {PROTOCOL_VERSION}: more than one version apart"
     assert completed.returncode == Exit.STORAGE
     assert f"the coordinator refuses this node: {line}" in completed.stderr
     assert f"refused a registration: {line}" in cluster.log("coordinator")
@@ -90,13 +93,13 @@ def test_peer_two_versions_apart_is_refused(cluster: Cluster) -> None:
     with cluster.client() as client:
         shard_map = client.shard_map()
     (incarnation,) = [info.incarnation for info in shard_map.nodes if info.node == "node1"]
-    frame = PeerFrame(shard_map.cluster, NodeId("node9"), incarnation, (), protocol=12)
+    frame = PeerFrame(shard_map.cluster, NodeId("node9"), incarnation, (), protocol=TOO_NEW)
     context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
     socket = context.socket(zmq.DEALER)
     socket.connect(f"tcp://{cluster.address_of('node1')}")
     try:
         socket.send(codec.encode(frame))
-        line = "refused node node9: it speaks protocol 12, this node 10: more than one version apart"
+        line = f"refused node node9: it speaks protocol {TOO_NEW}, this node {PROTOCOL_VERSION}: more than one version"
         wait_until(lambda: line in cluster.log("node1"), "node1 logs the refusal")
     finally:
         context.destroy(linger=0)
@@ -108,14 +111,14 @@ def test_client_two_versions_apart_is_refused(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("ZKV_ADDRESS", cluster.address)
-    for protocol in (9, 11):
+    for protocol in NEIGHBOURS:
         monkeypatch.setattr(versions, "PROTOCOL_VERSION", protocol)
         assert run(["put", "greeting", str(protocol)]) == 0
         capfd.readouterr()
         assert run(["get", "greeting"]) == 0
         assert capfd.readouterr().out == f"{protocol}\n"
-    monkeypatch.setattr(versions, "PROTOCOL_VERSION", 12)
-    line = "speaks protocol 10, this client 12: more than one version apart they do not work together"
+    monkeypatch.setattr(versions, "PROTOCOL_VERSION", TOO_NEW)
+    line = f"speaks protocol {PROTOCOL_VERSION}, this client {TOO_NEW}: more than one version apart"
     assert run(["get", "greeting"]) == 1
     printed = capfd.readouterr()
     assert (printed.out, printed.err.count("\n"), line in printed.err) == ("", 1, True)

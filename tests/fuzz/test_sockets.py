@@ -171,6 +171,7 @@ def test_incompatible_version_gets_reply_with_own_version(cluster: Cluster, load
     for refusal in replies[1:]:
         registration = codec.decode_from_coordinator(refusal)
         assert isinstance(registration, RegisterRefused)
-        assert "node strange speaks protocol 11, this coordinator 9: more than one version apart" in registration.what
+        versions = f"protocol {PROTOCOL_VERSION + 2}, this coordinator {PROTOCOL_VERSION}"
+        assert f"node strange speaks {versions}: more than one version apart" in registration.what
     assert len(replies) == len(messages)
     load.wait_until_all_advanced()

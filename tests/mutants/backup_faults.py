@@ -37,15 +37,6 @@ FAULTS = (
         why="the simulated restore meets no locks, caches or older nodes",
     ),
     Mutant(
-        "block enters the log of an older node",
-        "16, 94",
-        "a replica cannot decode its log",
-        (Edit("zkv/core/node/optional_writes.py", "group = without_blocks(group)", "pass"),),
-        tests=("tests/core/node/test_restored_blocks.py",),
-        seeds=0,
-        why="the simulated restore meets no locks, caches or older nodes",
-    ),
-    Mutant(
         "continuous backup builds on a shortened file",
         "100",
         "none of the later points can be restored",

@@ -6,6 +6,7 @@ from tests.sim.group_cluster import GroupCluster
 from zkv.core.client.admin import add_coordinator
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.coordinator_group import CoordinatorHello, CoordinatorInfo, NodeAddresses, NotLeader
+from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import MapDelta, NodeState
@@ -121,9 +122,9 @@ def test_older_coordinator_cannot_join_an_upgraded_group() -> None:
     group.cluster.network.connect("older", lambda arrival: None)
     group.client.send_admin(add_coordinator(info.name, info.address, info.publish), 20_000, group.results.append)
     group.wait_until(lambda: info.name in core.state.coordinators)
-    for protocol, learners in ((7, []), (8, [info.name])):
+    for protocol, learners in ((OLDEST_PROTOCOL - 1, []), (OLDEST_PROTOCOL, [info.name])):
         core.receive(b"x", CoordinatorHello(info.name, 7, protocol, info, ReplicaId(0), (info,)))
-        is_logged = any("refused coordinator older: it speaks protocol 7" in line for line in core.events())
+        is_logged = any(f"refused coordinator older: it speaks protocol {protocol}" in line for line in core.events())
         group.run_for(500)
         assert [member.node for member in core.hosted.replica.membership.learners] == learners
         assert is_logged == (not learners)

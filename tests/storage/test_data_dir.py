@@ -12,7 +12,7 @@ import pytest
 
 from zkv.errors import StorageError
 from zkv.storage import data_dir as data_dir_module
-from zkv.storage.data_dir import DataDir
+from zkv.storage.data_dir import FORMAT, DataDir
 from zkv.storage.errors import CorruptionError, DiskFull
 from zkv.storage.log import Log
 from zkv.storage.open_engine import open_engine
@@ -86,11 +86,12 @@ def set_format(path: Path, number: object, **more: object) -> None:
     ("number", "words"),
     [
         (
-            10,
-            "is of format 10, written by a newer zkv; this version reads up to 9.*the version that wrote it",
+            FORMAT + 1,
+            f"is of format {FORMAT + 1}, written by a newer zkv; this version reads up to {FORMAT}.*"
+            "the version that wrote it",
         ),
-        (11, "is of format 11, written by a newer zkv"),
-        (0, "is of format 0; this version of zkv reads 1 to 9.*a version in between.*rejoins"),
+        (FORMAT + 2, f"is of format {FORMAT + 2}, written by a newer zkv"),
+        (0, f"is of format 0; this version of zkv reads 1 to {FORMAT}.*a version in between.*rejoins"),
         ("two", "cannot be read"),
     ],
 )

@@ -10,7 +10,6 @@ from typing import Final, Generic, TypeVar
 
 from zkv.client import guards
 from zkv.client.future import ResultFuture
-from zkv.client.shared_methods import keep_import_paths
 from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.paging import Fetch, MakeRequest, Pending
@@ -19,7 +18,6 @@ from zkv.core.client.scan import must_fetch_again
 from zkv.errors import ZkvError
 from zkv.net import machine
 
-keep_import_paths(__name__, "changes")
 T = TypeVar("T")
 _REQUEST_S: Final = 60.0  # without a time limit of the caller, the request for changes is repeated
 

@@ -4,7 +4,6 @@ A class and its asyncio twin have the same methods. The twin gets the docstrings
 """
 
 import inspect
-import sys
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -35,12 +34,3 @@ def twin_of(original: type) -> Callable[[C], C]:
         return twin
 
     return decorate
-
-
-def keep_import_paths(module: str, *names: str) -> None:
-    """Let `module.NAME` import this module too, for each of the names.
-
-    In release 0.2.0 the module was a package with submodules of these names, and programs import its classes from them.
-    """
-    for name in names:
-        sys.modules[f"{module}.{name}"] = vars(sys.modules[module])[name] = sys.modules[module]

@@ -17,6 +17,8 @@ from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected, WriteGroup
 from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shardmap.messages import MapDelta, NodeState, Partitioner
 
+TOO_NEW = PROTOCOL_VERSION + 2
+
 
 @pytest.fixture
 def cluster() -> FakeCluster:
@@ -236,7 +238,7 @@ def test_request_to_incompatible_peer_fails_at_once(
     cluster.silent.add("n1:1")
     call = cluster.ask(asked())
     cluster.run(for_ms=5)
-    cluster.reply("n1:1", Welcome(0, 11, 77, "n1", "node", 1))
+    cluster.reply("n1:1", Welcome(0, TOO_NEW, 77, "n1", "node", 1))
     cluster.run(call, for_ms=10)
     assert isinstance(call.outcome, errors.ProtocolError)
     assert call.outcome.effect == "none"
@@ -245,8 +247,14 @@ def test_request_to_incompatible_peer_fails_at_once(
 @pytest.mark.parametrize(
     ("welcome", "said"),
     [
-        (Welcome(0, 11, 77, "n1", "node", 1), "n1:1 speaks protocol 11, this client 9: more than one version apart"),
-        (Welcome(0, 11, 0, "c", "coordinator", 1), "n1:1 speaks protocol 11, this client 9"),
+        (
+            Welcome(0, TOO_NEW, 77, "n1", "node", 1),
+            f"n1:1 speaks protocol {TOO_NEW}, this client {PROTOCOL_VERSION}: more than one version apart",
+        ),
+        (
+            Welcome(0, TOO_NEW, 0, "c", "coordinator", 1),
+            f"n1:1 speaks protocol {TOO_NEW}, this client {PROTOCOL_VERSION}",
+        ),
     ],
 )
 def test_incompatible_peer_is_named_in_protocol_error(welcome: Welcome, said: str) -> None:
@@ -269,7 +277,7 @@ def test_node_one_version_ahead_gets_requests(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("protocol", "id_of_cluster"), [(11, 77), (9, 99)], ids=["too far ahead", "of another cluster"]
+    ("protocol", "id_of_cluster"), [(TOO_NEW, 77), (PROTOCOL_VERSION, 99)], ids=["too far ahead", "of another cluster"]
 )
 def test_incompatible_node_gets_no_requests(cluster: FakeCluster, protocol: int, id_of_cluster: int) -> None:
     cluster.reply("n1:1", Welcome(0, protocol, id_of_cluster, "n1", "node", 1))

@@ -13,7 +13,7 @@ from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.request import KeyRequest
 from zkv.core.client.shortcut import UNUSUAL
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
-from zkv.core.shard.commands import GetWithTtl, ReadGroup, Reason, Rejected, Values, WriteGroup
+from zkv.core.shard.commands import ReadGroup, Reason, Rejected, Values, WriteGroup
 from zkv.core.shard.grants.messages import (
     ALL_KEYS,
     CachedRead,
@@ -25,7 +25,7 @@ from zkv.core.shard.grants.messages import (
     WantsHits,
 )
 from zkv.core.shard.key_layout import LARGE_HEADER, pack_row, with_expiry
-from zkv.core.shard.large_values.read_groups import ReadHeaders
+from zkv.core.shard.large_values.read_groups import ReadHeaders, ReadHeadersWithTtl
 from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.ids import NodeId
 
@@ -109,7 +109,7 @@ def test_granted_rows_and_absent_keys_hit() -> None:
 def test_read_that_has_not_asked_the_cache_gets_no_grant() -> None:
     scene = Scene()
     scene.submit(op.get_entry(b"k"))
-    assert [type(group) for group in scene.sent] == [GetWithTtl]
+    assert [type(group) for group in scene.sent] == [ReadHeadersWithTtl]
 
 
 @pytest.mark.parametrize(("lease", "is_granted"), [(LEASE, False), (LEASE + 1, True)])
@@ -220,7 +220,7 @@ def test_often_written_key_is_read_without_a_grant_for_some_time() -> None:
     scene.fill()
     scene.turn(Invalidate(0, scene.shard, (b"k",)))
     read = scene.miss(op.get(b"k"))
-    assert type(read) is ReadGroup
+    assert type(read) is ReadHeaders
     scene.turn(Values(read.id, (ROW,)), after_ms=limits.CACHE_BYPASS_MS)
     assert type(scene.miss(op.get(b"k"))) is CachedRead
 
@@ -229,14 +229,7 @@ def test_shard_that_gives_no_lease_gets_plain_reads() -> None:
     scene = Scene()
     scene.fill(b"opens the lease")
     scene.turn(Renewed(scene.renewal().id, 0, 0))
-    assert type(scene.miss(op.get_entry(b"k"))) is GetWithTtl
-
-
-def test_node_of_unknown_version_gets_plain_reads() -> None:
-    scene = Scene()
-    scene.router.endpoints.by_address[scene.address].protocol = 0
-    assert type(scene.miss(op.get(b"k"))) is ReadGroup
-    assert scene.router.last_messages() == []
+    assert type(scene.miss(op.get_entry(b"k"))) is ReadHeadersWithTtl
 
 
 def test_large_value_is_read_again_for_its_pieces() -> None:

@@ -9,7 +9,6 @@ from tests.core.apps.queue_site import Site
 from zkv import limits
 from zkv.core.client import admin
 from zkv.core.client import operations as op
-from zkv.core.client.routes import Routes
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.client.transactions.reserved_attempt import repeat
@@ -143,19 +142,6 @@ def test_rows_that_change_while_they_are_read_ahead_are_read_again(site: Site) -
     put(site, b"g/1", b"new")  # it ends the reservation
     site.do(repeat(second, first, reservation))
     assert site.do(second.get(TABLE, b"g/1", check=True)) == b"new"
-
-
-def test_node_of_unknown_version_gets_no_request(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    first, buffer, reservation = TransactionBuffer(), TransactionBuffer(), Reservation(0)
-    site.do(buying(b"h/stock")(first))  # a read would ask the node for its version
-    for endpoint in site.client.router.endpoints.by_address.values():
-        monkeypatch.setattr(endpoint, "protocol", 0)
-    routes = Routes(site.client.router.map_cache.map, site.client.router.endpoints, None)
-    monkeypatch.setattr(site.client.router._published, "routes", routes)
-    site.do(repeat(buffer, first, reservation))
-    assert (reservation.is_held, reservation.shards) == (False, {})
-    site.do(buying(b"h/stock")(buffer))
-    assert site.do(outcome(buffer)) == "committed"
 
 
 def test_no_attempt_begins_without_time_for_it_and_its_replies() -> None:

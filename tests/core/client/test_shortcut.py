@@ -1,6 +1,7 @@
 """A lone request bypasses the router's queues. The router continues it as a retry if its first attempt fails."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.core.client.fake_cluster import Call, FakeCluster
 from zkv import limits
@@ -16,6 +17,8 @@ from zkv.core.protocol.frames import ReplyFrame
 from zkv.core.shard.atomic_batch import Append, CheckRange, CheckVersion
 from zkv.core.shard.commands import EFFECT_NONE, MAJORITY, Put, Reason, Rejected, ScanGroup, Written
 from zkv.core.shard.grants.reservations import AgeClock, EndReservation, Reserve, Reserved
+from zkv.core.shard.key_layout import LARGE_HEADER, pack_row
+from zkv.core.shard.large_values.messages import LargeValue, encode
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import ConditionFailed, Conflict, Timeout, Unavailable
 
@@ -69,6 +72,19 @@ def test_read_of_a_few_keys_is_short_only_within_one_shard() -> None:
     assert cluster.sent == []
     for keys in (["a", "m"], ["m", "a"], []):
         assert cluster.path.begin(ops.mget(keys), cluster.now_ms + 100, cluster.now_ms) is None
+
+
+@pytest.mark.parametrize("keeps_headers", [False, True])
+@pytest.mark.parametrize("kind", ["get", "mget", "scan"])
+def test_header_reaches_only_a_caller_that_keeps_headers(kind: str, keeps_headers: bool) -> None:
+    cluster, header = Cluster(partitioner=Partitioner.RANGE, splits=(b"m",)), LargeValue(7, 2, 2, b"ab")
+    request = {"get": ops.get("a"), "mget": ops.mget(["a"]), "scan": Scan("default").next_request()}[kind]
+    request.convert = lambda raw, _: raw
+    request.keeps_headers = keeps_headers
+    frame = cluster.send(request)
+    reply = frame.replies[0]
+    rows = ((b"a", 3, header),) if kind == "scan" else (pack_row(3, encode(header), LARGE_HEADER),)
+    assert (cluster.path.end(replace(reply, rows=rows), frame) is UNUSUAL) is not keeps_headers
 
 
 def batch_of(*operations: object, kind: type[AtomicRequest[object]] = AtomicRequest) -> KeyRequest[object]:

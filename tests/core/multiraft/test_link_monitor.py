@@ -2,9 +2,11 @@
 
 from zkv.core.multiraft.link_monitor import BULK_LINK, ECHO_MS, RAFT_LINK, SILENT_MS, LinkMonitor
 from zkv.core.protocol.frames import PeerFrame
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import VoteReply
 from zkv.ids import NodeId, ReplicaId, ShardId
 
+TOO_NEW = PROTOCOL_VERSION + 2
 A, B = NodeId("a"), NodeId("b")
 SOMETHING = (VoteReply(ShardId(1), ReplicaId(1), ReplicaId(2), 1, True, False),)
 
@@ -22,7 +24,14 @@ class Pair:
         receiver = B if sender == A else A
         watch = self.watches[sender]
         frame = PeerFrame(
-            1, sender, 1, () if empty else SOMETHING, kind, self.now_ms, watch.echo_timestamps(receiver), 9
+            1,
+            sender,
+            1,
+            () if empty else SOMETHING,
+            kind,
+            self.now_ms,
+            watch.echo_timestamps(receiver),
+            PROTOCOL_VERSION,
         )
         watch.sent(receiver, kind, self.now_ms, empty=empty)
         if (sender, kind) not in self.cut:
@@ -106,24 +115,26 @@ def test_returned_timestamp_that_was_never_sent_is_ignored() -> None:
     pair = Pair()
     pair.cut.add((A, RAFT_LINK))
     pair.send(A)
-    pair.watches[A].received(PeerFrame(1, B, 1, (), RAFT_LINK, 5, (pair.now_ms + 50_000, 0), 9), pair.now_ms)
+    pair.watches[A].received(
+        PeerFrame(1, B, 1, (), RAFT_LINK, 5, (pair.now_ms + 50_000, 0), PROTOCOL_VERSION), pair.now_ms
+    )
     assert pair.pass_time(SILENT_MS)[A] == {RAFT_LINK}
 
 
 def test_peer_two_versions_ahead_is_refused() -> None:
     watch = LinkMonitor()
-    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=10), 1_000)
+    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=PROTOCOL_VERSION + 1), 1_000)
     assert watch.drain_events() == []
     for _ in range(2):
-        assert not watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=11), 2_000)
+        assert not watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=TOO_NEW), 2_000)
     assert watch.received_since(1_500) == [], "an incompatible peer counts as silent"
     assert watch.drain_events() == [
-        "refused node b: it speaks protocol 11, this node 9: more than one version apart they do not work together, "
-        "so upgrade one version at a time"
+        f"refused node b: it speaks protocol {TOO_NEW}, this node {PROTOCOL_VERSION}: more than one version apart "
+        "they do not work together, so upgrade one version at a time"
     ]
     assert watch.drain_events() == []
-    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=8), 3_000)
-    assert watch.drain_events() == ["node b now speaks protocol 8, which is compatible"]
+    assert watch.received(PeerFrame(1, B, 1, SOMETHING, protocol=PROTOCOL_VERSION - 1), 3_000)
+    assert watch.drain_events() == [f"node b now speaks protocol {PROTOCOL_VERSION - 1}, which is compatible"]
     assert watch.received_since(1_500) == [B]
 
 
@@ -163,5 +174,5 @@ def test_far_link_is_not_silent_after_its_last_frame_was_acknowledged() -> None:
     for sent_ms in (10, 20, 30):
         watch.sent(B, RAFT_LINK, sent_ms, empty=sent_ms == 30)
     for sent_ms in (10, 20):
-        watch.received(PeerFrame(1, B, 1, (), echoed_ms=(sent_ms, 0), protocol=8), sent_ms + 150)
+        watch.received(PeerFrame(1, B, 1, (), echoed_ms=(sent_ms, 0), protocol=PROTOCOL_VERSION - 1), sent_ms + 150)
     assert watch.silent(10_000) == []

@@ -176,16 +176,11 @@ def test_cached_results_are_dropped_and_deleted_without_documents(monkeypatch: p
     assert [version for _, version, _ in feed.changes(position_of(19)).changes] == [19, 20, 21]
 
 
-def test_app_rows_are_kept_apart_once_all_replicas_are_upgraded() -> None:
+def test_app_rows_are_kept_apart_and_read_in_order() -> None:
     feed = Feed(Documents())
-    old = feed.trio.machines[feed.trio.others(feed.leader())[0]]
-    old.protocol = 7
     feed.write(Put(b"a", b""))
     start = feed.changes(b"").position
     feed.write(Put(apps.result_key("shop", b"page"), b"1"))
-    feed.trio.pass_ms(1_500, step_ms=50)
-    assert not any(one.separates_apps for one in histories(feed))
-    old.protocol = 8
     feed.write(Put(b"a", b"2"))
     feed.trio.run(lambda: all(one.separates_apps for one in histories(feed)), step_ms=50)
     feed.write(Put(apps.result_key("shop", b"page"), b"3"))

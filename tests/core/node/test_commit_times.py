@@ -16,7 +16,6 @@ from zkv.core.node.times.peer_clocks import PeerClocks
 from zkv.core.protocol.access_messages import UserRequest
 from zkv.core.protocol.frames import TimedRequestFrame
 from zkv.core.protocol.messages import HeartbeatAck, PromoteReplica
-from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.changefeed.messages import Changes
 from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
 from zkv.core.shard.commands import MAJORITY, Put, PutIf, Reason, Written
@@ -32,11 +31,10 @@ TRANSACTION = TransactionId(bytes(5) + b"aclient id!", 100)
 class Timed(Trio):
     """A shard whose leader's time of day is ten seconds ahead of that of its followers."""
 
-    def __init__(self, table=DOCUMENTS, protocol=PROTOCOL_VERSION):
+    def __init__(self, table=DOCUMENTS):
         self.table = table
         super().__init__()
         self.name = self.leader()
-        self.machines[self.others(self.name)[0]].protocol = protocol
         self.node = self.machines[self.name].node
         for name, machine in self.machines.items():
             machine.node.from_coordinator(HeartbeatAck(0, True, WALL_MS - 10_000 * (name != self.name)))
@@ -138,9 +136,8 @@ def test_older_client_gets_the_older_reply_and_its_write_has_a_time():
     assert shard.send(poll(start.position))[-1].times[0][0] > start.kept_after
 
 
-@pytest.mark.parametrize("options", [{"table": "default"}, {"protocol": 7}])
-def test_other_tables_and_shards_with_older_members_have_no_times(options):
-    shard = Timed(**options)
+def test_other_tables_have_no_times():
+    shard = Timed("default")
     shard.pass_ms(300)
     assert set(map(type, shard.send(write(1, Put(b"a", b"")), poll()))) == {Written, Changes}
 

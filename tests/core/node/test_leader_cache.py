@@ -10,7 +10,7 @@ from zkv.core.node.leader_cache import SILENT_MS
 from zkv.core.node.node import Node
 from zkv.core.node.registration import NodeIdentity
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.frames import Forward, ForwardReply, PeerFrame, PeerMessage, ReplyFrame, RequestFrame
+from zkv.core.protocol.frames import Forward, ForwardReply, PeerFrame, PeerMessage, RequestFrame
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.raft.ready import Timing
@@ -130,19 +130,8 @@ WITH_TTL = GetWithTtl(9, ShardId(1), 1, 5_000, False, (b"k",))
 
 
 @pytest.mark.parametrize("group", [WaitForChange(9, ShardId(1), 1, 5_000, (CheckVersion(b"k", 1),)), WITH_TTL])
-def test_leader_with_unknown_protocol_is_greeted_before_it_gets_newer_requests(group) -> None:
-    """An older node would refuse the whole frame."""
+def test_request_is_forwarded_to_a_leader_that_has_not_stated_its_protocol(group) -> None:
     passing = Passing(led_by(1, term=2))
-    newer = msgspec.structs.replace(ASKED, groups=(group,))
-    passing.node.from_client(CLIENT, newer)
-    ((_, reply),) = passing.node.take_ready_replies()
-    assert isinstance(reply, ReplyFrame)
-    (refused,) = reply.replies
-    assert isinstance(refused, Rejected)
-    assert refused.reason is Reason.UNAVAILABLE
-    assert refused.retry_ms > 0
-    assert passing.node.turn().effects.messages == {(OTHERS[0], 1): [Forward(b"", 1, ())]}
-    passing.node.from_peer(PeerFrame(CLUSTER, OTHERS[0], 1, (), protocol=PROTOCOL_VERSION))
-    passing.node.from_client(CLIENT, newer)
+    passing.node.from_client(CLIENT, msgspec.structs.replace(ASKED, groups=(group,)))
     (sent,) = passing.node.turn().effects.messages.values()
-    assert sent == [Forward(CLIENT, 1, newer.groups)]
+    assert sent == [Forward(CLIENT, 1, (group,))]

@@ -11,10 +11,10 @@ from zkv import limits
 from zkv.core.access.rules import Right
 from zkv.core.node.grants.changed_keys import changed_by_groups
 from zkv.core.protocol.required_rights import right_for
-from zkv.core.raft.messages import EntryKind, Member
+from zkv.core.raft.messages import EntryKind
 from zkv.core.shard import records
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckVersion, PutBlock
-from zkv.core.shard.block_puts import DamagedBlock, with_valid_blocks, without_blocks
+from zkv.core.shard.block_puts import DamagedBlock, with_valid_blocks
 from zkv.core.shard.blocks import pack_block
 from zkv.core.shard.commands import Failed, Put
 from zkv.core.shard.key_layout import SPACE_BYTES, unpack_row_with_ttl
@@ -22,7 +22,6 @@ from zkv.core.shard.transactions.locks import LOCKED
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import hash_partition
-from zkv.ids import NodeId, ReplicaId
 
 
 def block(*keys: bytes, value: bytes = b"value", ttls_ms: tuple[int, ...] = ()) -> PutBlock:
@@ -60,7 +59,7 @@ def test_each_replica_stores_a_repeated_block_once_with_new_versions_and_ttls() 
     trio.watch = lambda name, turn: noted.extend([name] * len(turn.effects.blocks))
     group = batch(1, EXPIRING)
     (last,) = results(trio.answer(trio.leader(), group)[0])
-    for repeated in (group, without_blocks(group)):
+    for repeated in (group, batch(1, OTHER_TTL)):
         assert list(results(trio.answer(trio.leader(), repeated)[0])) == [last]
     rows = stored(trio)
     assert rows == {b"a": ((last - 1, b"value"), None), b"b": ((last, b"value"), pytest.approx(60_000, abs=5_000))}
@@ -75,25 +74,6 @@ def test_leader_declines_invalid_blocks() -> None:
         group = replace(batch(1 + 2 * place, *operations), range_version=own.range_version)
         assert type(results(trio.answer(trio.leader(), group)[0])[0]) is Failed, name
     assert stored(trio) == {}
-
-
-def test_no_older_node_gets_a_block() -> None:
-    trio = Trio()
-    trio.machines[trio.others(trio.leader())[0]].protocol = 7
-    trio.pass_ms(1_000, 25)
-    assert type(results(trio.answer(trio.leader(), batch(1, GOOD))[0])[0]) is Failed
-
-
-@pytest.mark.parametrize("is_applied", [False, True])
-def test_no_learner_of_unknown_version_gets_a_block(is_applied: bool) -> None:
-    trio = Trio()
-    host = trio.machines[trio.leader()].node.host
-    trio.pass_ms(300)
-    replica = host.activate(host.hosted[SHARD])
-    assert replica.propose_membership("learn", Member(ReplicaId(14), NodeId("n4"), 1), 1) is None
-    if is_applied:
-        trio.run(lambda: bool(replica.membership.learners))
-    assert type(results(trio.answer(trio.leader(), batch(1, GOOD))[0])[0]) is Failed
 
 
 @pytest.mark.parametrize(("key", "kind"), [(hash_partition(b"a"), PutBlock), (b"\0\0a", CheckVersion)])

@@ -20,6 +20,7 @@ from zkv.core.shard.atomic_batch import AtomicOperation, DeleteOnward, PutLarge,
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import GetWithTtl, Increment, Put, Values, WriteGroup
 from zkv.core.shard.large_values.messages import LargeValue
+from zkv.core.shard.large_values.read_groups import ReadHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, ResumeWrites
 from zkv.ids import NodeId, ReplicaId, ShardId
 from zkv.wire import codec
@@ -128,6 +129,10 @@ READS: dict[str, Callable[[], str]] = {
 @pytest.mark.parametrize("case", READS)
 def test_read_takes_no_shortcut(case: str) -> None:
     assert READS[case]() != "shortcut"
+
+
+def test_read_that_accepts_a_header_takes_a_shortcut() -> None:
+    assert settled()[1].turn(ReadHeaders(*structs.astuple(READ))) == "shortcut"
 
 
 def test_read_after_a_time_that_the_node_has_reached_takes_a_shortcut() -> None:

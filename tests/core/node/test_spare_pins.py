@@ -74,12 +74,9 @@ def test_pin_of_another_state_is_not_read() -> None:
     assert trio.keys_after(b"") is None
 
 
-@pytest.mark.parametrize(("protocol", "kind"), [(7, Rejected), (8, StatePinned)])
-def test_request_is_not_forwarded_to_an_older_node(protocol: int, kind: type) -> None:
+def test_request_is_forwarded_to_the_node_that_pins() -> None:
     trio = Paused()
-    trio.machines[trio.follower].protocol = protocol
-    trio.pass_ms(300)
-    assert type(trio.pin(through=trio.leader())) is kind
+    assert type(trio.pin(through=trio.leader())) is StatePinned
 
 
 @pytest.mark.parametrize("was_full", [True, False])

@@ -6,6 +6,7 @@ from typing import get_args
 
 import pytest
 from msgspec import structs
+from msgspec.structs import astuple
 
 from tests.core.shard.atomic_groups import atomic_group
 from zkv.core.access.rules import ALL_TABLES, AccessPolicy, AccessRules, Grant, Right, Role, User
@@ -43,7 +44,15 @@ from zkv.core.shard.grants.reservations import (
 from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
-from zkv.core.shard.large_values.read_groups import ReadCauses, ReadPiece, asking_for_headers
+from zkv.core.shard.large_values.read_groups import (
+    ReadCauses,
+    ReadHeaderChanges,
+    ReadHeaders,
+    ReadHeadersWithTtl,
+    ReadPiece,
+    ScanHeaders,
+    SnapshotHeaders,
+)
 from zkv.core.shard.read_views import spares
 from zkv.core.shard.read_views.messages import (
     PauseWrites,
@@ -169,8 +178,18 @@ GROUP_REQUESTS: list[tuple[Group, set[str]]] = [
     (spares.ReleasePin(*GROUP, 1, NODE), READERS),
     (spares.KeepPieces(*GROUP, 1, NODE), READERS),
 ]
-_OLDER_READS = (ReadGroup, GetWithTtl, ScanGroup, ReadChanges, SnapshotPage)
-GROUP_REQUESTS += [(asking_for_headers(group), READERS) for group, _ in GROUP_REQUESTS if type(group) in _OLDER_READS]
+_WITH_HEADERS = {
+    ReadGroup: ReadHeaders,
+    GetWithTtl: ReadHeadersWithTtl,
+    ScanGroup: ScanHeaders,
+    ReadChanges: ReadHeaderChanges,
+    SnapshotPage: SnapshotHeaders,
+}
+GROUP_REQUESTS += [
+    (_WITH_HEADERS[type(group)](*astuple(group)), READERS)
+    for group, _ in GROUP_REQUESTS
+    if type(group) in _WITH_HEADERS
+]
 GROUP_REQUESTS += [
     (CountKeys(*GROUP, False, b"", b"", b"", 1, False), READERS),
     (ScanGarbage(*GROUP, False, b"", b"", b"", 1, False), READERS),

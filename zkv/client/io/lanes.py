@@ -23,7 +23,6 @@ from zkv.core.client.shortcut import LOOK_MS, UNUSUAL, Handover, Shortcut
 from zkv.core.client.steps import Together
 from zkv.core.client.transactions.reservation import ReleaseCall
 from zkv.core.message import Message
-from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.frames import ReplyFrame
 from zkv.errors import BadFrame, StartError
 from zkv.ids import NodeId
@@ -270,7 +269,7 @@ class Lanes:
 
     def _introduce(self, line: _Line, address: str) -> None:
         endpoint = self._loop.router.endpoints.by_address.get(address)
-        if endpoint is not None and endpoint.protocol >= OLDEST_PROTOCOL:
+        if endpoint is not None and endpoint.protocol:  # The node has welcomed the client.
             line.introduction = self._loop.introduction
 
     def close(self) -> None:

@@ -28,9 +28,9 @@ from zkv.core.client.results import Finished
 from zkv.core.client.router import Router
 from zkv.core.message import Message
 from zkv.core.protocol.connection_string import Credentials, parse_target
-from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.key_migration import secured_address
 from zkv.core.protocol.messages import Welcome
+from zkv.core.protocol.versions import is_compatible
 from zkv.errors import BadFrame, InvalidRequest, StartError
 from zkv.net import socket_io, sockets
 from zkv.net.clock import now_ms, wall_ms
@@ -260,7 +260,7 @@ class SocketLoop:
             self.bad_frames += 1
 
     def _introduce(self, link: Link, welcome: Welcome) -> None:
-        if welcome.role == "node" and welcome.protocol >= OLDEST_PROTOCOL:
+        if welcome.role == "node" and is_compatible(welcome.protocol):
             self.welcomes += 1
             self.poller.sent(link.dealer)
             socket_io.send_nowait(link.dealer, self.introduction)

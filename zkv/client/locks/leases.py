@@ -4,13 +4,11 @@ from typing import Self
 
 from zkv.client.renewal import AsyncRenewed, Renewed
 from zkv.client.runners import Ask, AsyncAsk, run_async, run_to_end
-from zkv.client.shared_methods import keep_import_paths, twin_of
+from zkv.client.shared_methods import twin_of
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes, Value, value_bytes
 from zkv.core.client.transactions.leases import LeaseKeys
 from zkv.net.clock import now_ms
-
-keep_import_paths(__name__, "lease", "async_lease")
 
 
 class _LeaseAttributes:

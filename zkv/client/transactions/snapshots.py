@@ -7,7 +7,7 @@ from typing import Self
 from zkv.client import guards
 from zkv.client.iterators import Prefetch
 from zkv.client.runners import Ask, AsyncAsk, run, run_async
-from zkv.client.shared_methods import keep_import_paths, twin_of
+from zkv.client.shared_methods import twin_of
 from zkv.core.client.durations import Duration
 from zkv.core.client.paging import Fetch
 from zkv.core.client.read_views.reading import ViewPages, ViewReading
@@ -15,8 +15,6 @@ from zkv.core.client.transactions.snapshot_requests import (
     EntryPage,
     SnapshotEntry,
 )
-
-keep_import_paths(__name__, "snapshot", "async_snapshot")
 
 
 class Snapshot(ViewReading[Prefetch[EntryPage]]):

@@ -26,12 +26,10 @@ class SubRequest:
     - `alone` means that the part needs its own request group, because its last one was rejected as a whole.
     - `is_large` marks a read that a node has refused even alone, because its reply or other replies were too large.
       Only a few such reads are sent at a time.
-    - `asks_headers` marks a read that has met a large value, and now asks for the value's header.
     """
 
     __slots__ = (
         "alone",
-        "asks_headers",
         "detail",
         "done",
         "first",
@@ -63,7 +61,6 @@ class SubRequest:
         self.maybe_applied = False
         self.done = False
         self.alone = False
-        self.asks_headers = False
         self.is_large = False
         self.detail = ""
         self.last_error: type[ZkvError] = Timeout

@@ -8,6 +8,7 @@ from zkv.core.client.cache.holder import rows_for
 from zkv.core.client.changefeeds.changefeed import ChangeWindow
 from zkv.core.client.changefeeds.polls import change_page
 from zkv.core.client.endpoints import FOREIGN
+from zkv.core.client.large_values.met_headers import has_headers, takes_headers
 from zkv.core.client.places import LineRequest
 from zkv.core.client.read_views.read_views import ReadViews
 from zkv.core.client.request import PIECE, READ, SCAN, WAIT, WATCH, WRITE, AtomicRequest, InnerToken, ReplyInfo
@@ -42,8 +43,6 @@ from zkv.core.shard.commands import (
     Written,
 )
 from zkv.core.shard.grants.reservations import RESERVED
-from zkv.core.shard.large_values.read_groups import IN_PIECES
-from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.waiting.messages import Changed
 from zkv.core.shardmap.messages import Partitioner
@@ -126,10 +125,12 @@ class ReplyHandler:
             info = ReplyInfo(shard, node, reply.holders, reply.committed, -1)
         elif attempt.cached_read is not None and isinstance(reply, Values):
             self._holder.store(attempt.cached_read, reply, attempt.sent_ms)
-            if any(map(has_header, reply.rows)) and self._need_pieces(attempt, now_ms):
+            if has_headers(reply) and self._need_pieces(attempt, now_ms):
                 return True
             results = rows_for(attempt.spans[0][0].request.level, reply)
             info = ReplyInfo(shard, node)
+        elif has_headers(reply) and self._need_pieces(attempt, now_ms):
+            return True
         elif isinstance(reply, Values) and attempt.kind in (READ, PIECE):
             results = reply.rows
             info = details_of(reply, shard, node)
@@ -161,12 +162,12 @@ class ReplyHandler:
         return True
 
     def _need_pieces(self, attempt: Attempt, now_ms: int) -> bool:
-        """Repeat the parts of a cached read that has met a large value, and return True.
+        """Repeat the parts of a read that has met a large value, and return True.
 
         Returns False, and does nothing, if all callers accept the value's header instead.
         """
         live = attempt.live_parts()
-        if all(part.request.keeps_headers for part in live):
+        if attempt.kind in (WRITE, WAIT) or all(takes_headers(part.request) for part in live):
             return False
         for part in live:
             part.in_flight -= 1
@@ -217,8 +218,7 @@ class ReplyHandler:
         live = attempt.live_parts()
         shared = len(live) > 1
         is_for_size = rejection.reason is Reason.TOO_LARGE or rejection.detail == REPLY_LIMIT
-        is_in_pieces = rejection.detail == IN_PIECES
-        if is_for_size and not is_in_pieces and attempt.kind in (READ, SCAN, PIECE):
+        if is_for_size and attempt.kind in (READ, SCAN, PIECE):
             if len(live) == 1:
                 live[0].is_large = live[0].alone = True
             elif len(live) <= _DIVIDED_PARTS_MAX:
@@ -231,9 +231,6 @@ class ReplyHandler:
                 part.maybe_applied = part.maybe_applied or rejection.effect == EFFECT_UNKNOWN
                 continue
             record_rejection(part, rejection.effect, rule, rejection.detail)
-            if is_in_pieces:
-                self._read_in_pieces(part, now_ms)
-                continue
             if rejection.detail.startswith(RESERVED):
                 self._met_reservation(part, now_ms, shared=shared)
                 continue
@@ -259,13 +256,13 @@ class ReplyHandler:
             self._redirect(part, now_ms)
 
     def _read_in_pieces(self, part: SubRequest, now_ms: int) -> None:
-        """Continue a read that has met a large value: ask for the header, or let a transfer load the whole value."""
+        """Continue a read that has met a large value: let a transfer load it, or else repeat the read alone."""
         request = part.request
-        if not request.keeps_headers:
+        if not takes_headers(request):
             self._window.release(request)  # the requests of its transfer need the room
             self._reads_in_pieces.append((part, request.deadline_ms - request.submitted_ms))
             return
-        part.asks_headers = part.alone = True
+        part.alone = True
         self._redirect(part, now_ms)
 
     def _reject_endpoint(self, address: str, rule: RetryRule) -> RetryRule:

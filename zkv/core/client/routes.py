@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 
 from zkv.core.client.endpoints import Endpoint, Endpoints, RequestTarget
 from zkv.core.client.retry_policy import attempt_ms
-from zkv.core.protocol.features import COMMIT_TIMES, OLDEST_PROTOCOL
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.shard_map import ShardMap
@@ -15,15 +14,13 @@ from zkv.ids import NodeId, ShardId
 
 
 class Route:
-    """The connection for a shard's requests, with the node's `protocol` and the timeout of a first attempt."""
+    """The connection for a shard's requests, with the timeout of a first attempt."""
 
-    __slots__ = ("address", "attempt_ms", "forwarding", "knows_times", "protocol")
+    __slots__ = ("address", "attempt_ms", "forwarding")
 
     def __init__(self, endpoint: Endpoint, target: RequestTarget) -> None:
         self.address: Final = target.address
         self.forwarding: Final = target.forwarding
-        self.protocol: Final = endpoint.protocol
-        self.knows_times: Final = endpoint.protocol >= COMMIT_TIMES.since
         self.attempt_ms: Final = attempt_ms(endpoint.reply_ms, 0)
 
 
@@ -60,11 +57,10 @@ class Routes:
         self._forwarder: Final = None if endpoints.direct else _forwarder(endpoints)
 
     def find(self, info: ShardDescriptor) -> Route | None:
-        """Return and remember the route to a shard of `tables`, if its node has stated its protocol."""
+        """Return and remember the route to a shard of `tables`, or None if it is unknown."""
         route = self.route_of(info)
-        if route is None or route.protocol < OLDEST_PROTOCOL:
-            return None
-        self.known[info.shard] = route
+        if route is not None:
+            self.known[info.shard] = route
         return route
 
     def route_of(self, info: ShardDescriptor) -> Route | None:

@@ -55,7 +55,7 @@ class ClientState:
         self.results = Results()
         self.reads_in_pieces: list[tuple[SubRequest | PageRequest, int]] = []
         self.seen = SeenTime()
-        self.outbox = Outbox(self.seen, self.endpoints)
+        self.outbox = Outbox(self.seen)
         self.liveness = Liveness(self.endpoints, self.outbox)
         self.cache = ReadCache(cache)
         self.holder = Holder(self.cache, self.outbox, self.endpoints, rng)

@@ -12,7 +12,6 @@ from zkv.core.coordinator.state.replace_plan import OperatorRow, merge_row, oper
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.placement.sliced_work import Steps, in_slices
 from zkv.core.protocol.backups import FAILED, FAILURES, JOB_FAILED
-from zkv.core.protocol.released_names import with_released_names
 from zkv.core.protocol.settings import SETTINGS
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
@@ -123,7 +122,7 @@ def coordinator_stats(
         "backup_failed_s": state.backups.get(FAILED),
         "backup_job_failed_s": state.backups.get(JOB_FAILED),
         "leader_zones": state.leader_zones or {},
-        "messages": with_released_names(received),
+        "messages": dict(received),
         "map_requests": received.get("MapRequest", 0),
     }
 

@@ -1,6 +1,6 @@
 """Decides whether a leader logs the operations that it may replace. Callers accept either effect.
 
-A DeleteOnward can become the deletion of only its first row, and a PutBlock can be declined.
+A DeleteOnward can become the deletion of only its first row.
 """
 
 from msgspec.structs import replace
@@ -8,19 +8,14 @@ from msgspec.structs import replace
 from zkv import limits
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.pending_requests import PendingWrite
-from zkv.core.node.write_admission import ProtocolOf, all_members_know
-from zkv.core.protocol.features import RESTORED_BLOCKS
 from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, DeleteOnward, PutBlock
-from zkv.core.shard.block_puts import without_blocks
 from zkv.core.shard.commands import Delete
 from zkv.core.shard.derived.size_sample import bytes_per_sample
 from zkv.core.shard.range_deletion import deletable_range
 from zkv.core.shard.state_machine import ShardStateMachine
 
 
-def as_proposed(
-    write: PendingWrite, host: MultiRaft[ShardStateMachine], machine: ShardStateMachine, protocol_of: ProtocolOf
-) -> PendingWrite:
+def as_proposed(write: PendingWrite, host: MultiRaft[ShardStateMachine], machine: ShardStateMachine) -> PendingWrite:
     """Return the write for the next entry."""
     group = write.group
     if not isinstance(group, AtomicGroup):
@@ -28,9 +23,6 @@ def as_proposed(
     kinds = set(map(type, group.operations))
     if PutBlock in kinds:
         host.has_changes = True  # only a full turn tells the store of a block
-        if not all_members_know(RESTORED_BLOCKS, host.hosted[group.shard].replica, protocol_of):
-            group = without_blocks(group)
-            write = write._replace(group=group)
     if DeleteOnward not in kinds:
         return write
     deletions = [batch for batch in group.batches if DeleteOnward in map(type, batch.operations)]

@@ -69,15 +69,15 @@ def to_leaders(
     groups_max = limits.FRAME_GROUPS_MAX
     for leader, origins in forwards.items():
         for origin, groups in origins.items():
-            for first in range(0, len(groups) or 1, groups_max):  # without requests, the leader only acknowledges it
+            for first in range(0, len(groups), groups_max):
                 some = tuple(groups[first : first + groups_max])
-                yield leader, _for_leader(Forward(origin, map_version, some), users.get(origin, ""), leader, clock)
+                yield leader, _for_leader(Forward(origin, map_version, some), users.get(origin, ""), clock)
 
 
-def _for_leader(plain: Forward, user: str, leader: NodeId, clock: NodeClock) -> Forward:
+def _for_leader(plain: Forward, user: str, clock: NodeClock) -> Forward:
     """Return the message with its client's user and times, if it has any."""
     read_time = clock.read_times.get((NodeId(""), plain.origin))
-    if read_time is not None and clock.is_known_to(leader):
+    if read_time is not None:
         return TimedForward(plain.origin, plain.map_version, plain.groups, user, clock.highest, read_time)
     return UserForward(plain.origin, plain.map_version, plain.groups, user) if user else plain
 

@@ -23,12 +23,12 @@ class Feature(NamedTuple):
     text: str
 
 
-RESTORED_BLOCKS: Final = Feature(8, "a block of restored rows")
-COMMIT_TIMES: Final = Feature(8, "the times of commits")
-
 # Clients before it send ReadGroup, GetWithTtl, ScanGroup, ReadChanges and SnapshotPage. Delete these as messages, with
 # IN_PIECES, `in_pieces` and KnowsHeaders.
 HEADER_READS: Final = Feature(10, "reads that always accept the header of a large value")
+
+# Nodes before it send an empty Forward to learn the version of a leader. Delete the answer in `Node.from_peer`.
+FORWARDS_AT_ONCE: Final = Feature(10, "requests that are forwarded before the leader has stated its version")
 
 # Clients before it send MayCreateTenants before their first new tenant. Delete that message.
 TENANTS_UNASKED: Final = Feature(10, "the creation of tenants without a question to the coordinator")
@@ -47,8 +47,3 @@ PROMPT_DROPS: Final = Feature(10, "the deletion of a replica without a wait for 
 def older_coordinator(feature: Feature) -> str:
     """Return why a client does not send a command to a coordinator with a protocol before `feature.since`."""
     return f"{feature.text} needs protocol {feature.since} everywhere: upgrade the coordinators first"
-
-
-def not_stated(node: str) -> str:
-    """Return why a request waits for a node whose version is unknown."""
-    return f"{node} has not stated protocol {OLDEST_PROTOCOL} or later, which this request needs"

@@ -25,12 +25,15 @@ class DamagedBlock(StorageError):
 
 def with_valid_blocks(group: AtomicGroup, own: ShardDescriptor, partition: _Convert, user: _Convert) -> AtomicGroup:
     """Decline the blocks that are damaged, or have a row that this shard would refuse in a put."""
-    return _keeping(group, lambda put: _is_valid(put, own, partition, user))
-
-
-def without_blocks(group: AtomicGroup) -> AtomicGroup:
-    """Decline all blocks, for a node that may not know them."""
-    return _keeping(group, lambda put: False)
+    batches = []
+    for batch in group.batches:
+        is_alone = len(batch.operations) == 1 and not batch.is_part
+        operations = list(batch.operations)
+        for place, one in enumerate(operations):
+            if isinstance(one, PutBlock) and not (is_alone and _is_valid(one, own, partition, user)):
+                operations[place] = CheckVersion(one.key, NO_VERSION)
+        batches.append(replace(batch, operations=tuple(operations)))
+    return replace(group, batches=tuple(batches))
 
 
 def rows_of(put: PutBlock, start: bytes = b"", end: bytes = b"") -> BlockRows:
@@ -72,15 +75,3 @@ def _is_valid(put: PutBlock, own: ShardDescriptor, partition: _Convert, user: _C
     if max(map(len, found.rows)) > limits.VALUE_BYTES_MAX:
         return False
     return keys[0] == put.key and list(map(partition, keys)) == found.keys
-
-
-def _keeping(group: AtomicGroup, is_kept: Callable[[PutBlock], bool]) -> AtomicGroup:
-    batches = []
-    for batch in group.batches:
-        is_alone = len(batch.operations) == 1 and not batch.is_part
-        operations = list(batch.operations)
-        for place, one in enumerate(operations):
-            if isinstance(one, PutBlock) and not (is_alone and is_kept(one)):
-                operations[place] = CheckVersion(one.key, NO_VERSION)
-        batches.append(replace(batch, operations=tuple(operations)))
-    return replace(group, batches=tuple(batches))

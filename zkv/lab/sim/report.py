@@ -28,7 +28,6 @@ class Report:
     frames: int = 0
     turns: int = 0  # the turns of all nodes; `steady_turns` of them took a shortcut
     steady_turns: int = 0
-    short_turns: int = 0  # equals `steady_turns`; release 0.3.0 used this name
     leaders: int = 0
     operations: int = 0
     cache_hits: int = 0

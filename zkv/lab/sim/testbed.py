@@ -192,7 +192,7 @@ class Testbed:
         report.frames = self.cluster.network.sent
         for node in (*self.cluster.nodes, *self.cluster.removed_nodes):
             report.turns += node.turns
-            report.steady_turns = report.short_turns = report.steady_turns + node.steady_turns
+            report.steady_turns += node.steady_turns
         report.leaders = self.checkers.leaders_elected
         report.cache_hits = sum([client.cache_hits for client in self._connected])
         report.operations += len(self.recorder.calls)

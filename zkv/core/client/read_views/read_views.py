@@ -27,7 +27,8 @@ from zkv.core.client.transactions.snapshot_requests import (
 )
 from zkv.core.link_waits import wait_ms
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, leader_of
-from zkv.core.shard.large_values.read_groups import IN_PIECES, asking_for_headers
+from zkv.core.shard.large_values.read_groups import SnapshotHeaders
+from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
     NOT_PAUSED,
@@ -40,7 +41,6 @@ from zkv.core.shard.read_views.messages import (
     PinnedPage,
     RenewSnapshot,
     ResumeWrites,
-    SnapshotPage,
     SnapshotRows,
     WritesPaused,
     WritesResumed,
@@ -494,26 +494,24 @@ class ReadViews:
             if node:
                 self._calls.notify(info, node, partial(_renew, info, number, node, is_open))
 
-    def _read(self, request: PageRequest, now_ms: int, *, asks_headers: bool = False) -> None:
+    def _read(self, request: PageRequest, now_ms: int) -> None:
         info, node, kept = request.pin.info, request.pin.node, self._kept.get(request.snapshot)
         spares = kept.spares if kept is not None else None
         if spares is not None and request.after is not None and spares.shards[info.shard].state is not None:
             spares.read(spares.shards[info.shard], request.after, request.deadline_ms, partial(self._end_read, request))
             return
 
-        def make(number: int, budget_ms: int) -> SnapshotPage:
-            page = SnapshotPage(
+        def make(number: int, budget_ms: int) -> SnapshotHeaders:
+            return SnapshotHeaders(
                 number, info.shard, info.range_version, budget_ms, request.snapshot, node, request.number
             )
-            return asking_for_headers(page) if asks_headers else page
 
         def done(reply: CallResult) -> None:
-            if reply != IN_PIECES:
-                self._end_read(request, reply, node)
-            elif request.keeps_headers:
-                self._read(request, self._now_ms, asks_headers=True)
-            else:
+            rows = reply.rows if isinstance(reply, SnapshotRows) and not request.keeps_headers else ()
+            if any(has_header(row) for _, row in rows):
                 self._reads_in_pieces.append((request, request.deadline_ms - now_ms))
+            else:
+                self._end_read(request, reply, node)
 
         call = ShardCall(info, node, make, done, request.deadline_ms)
         call.ends_if_down = kept is not None and kept.is_of_changes

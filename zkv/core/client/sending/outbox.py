@@ -3,10 +3,9 @@
 from typing import Final
 
 from zkv import limits
-from zkv.core.client.endpoints import Endpoints, RequestTarget
+from zkv.core.client.endpoints import RequestTarget
 from zkv.core.client.seen_time import SeenTime
 from zkv.core.message import Message
-from zkv.core.protocol.features import COMMIT_TIMES
 from zkv.core.protocol.frames import RequestFrame, TimedRequestFrame
 from zkv.core.shard.request_groups import Group
 
@@ -16,9 +15,8 @@ _FRAME_BYTES: Final = limits.FRAME_BYTES_MAX - 256 * 1024  # the rest is for the
 class Outbox:
     """Messages by receiver, in order. Request groups are collected until `take` puts them into frames."""
 
-    def __init__(self, seen: SeenTime, endpoints: Endpoints) -> None:
+    def __init__(self, seen: SeenTime) -> None:
         self._seen = seen
-        self._endpoints = endpoints
         self._messages: list[tuple[str, Message]] = []
         self._groups: dict[RequestTarget, list[Group]] = {}
         self._sizes: dict[RequestTarget, int] = {}
@@ -54,8 +52,7 @@ class Outbox:
         messages, self._messages = self._messages, []
         for target, groups in [*self._full, *self._groups.items()]:
             fields, seen = (cluster, map_version, tuple(groups), target.forwarding), self._seen
-            endpoint = self._endpoints.by_address.get(target.address) if seen.received else None
-            if endpoint is not None and endpoint.protocol >= COMMIT_TIMES.since:
+            if seen.received:
                 messages.append((target.address, TimedRequestFrame(*fields, seen.received, seen.read_time)))
             else:
                 messages.append((target.address, RequestFrame(*fields)))

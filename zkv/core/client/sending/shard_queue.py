@@ -162,7 +162,8 @@ class ShardQueue:
         """Take new writes for one request group of at most `room` operations. Returns them and their count."""
         new_writes = self.new_writes
         group: list[SubRequest] = []
-        count = size = level = protocol = 0
+        count = size = level = 0
+        is_atomic = False
         while new_writes:
             part = new_writes[0]
             request = part.request
@@ -179,8 +180,8 @@ class ShardQueue:
                 added = room
             size += part.size
             if not group:
-                level, protocol = request.level, request.protocol
-            elif request.level != level or request.protocol != protocol or not _fits(count + added, size):
+                level, is_atomic = request.level, request.is_atomic
+            elif request.level != level or request.is_atomic != is_atomic or not _fits(count + added, size):
                 break
             group.append(new_writes.popleft())
             count += added
@@ -227,7 +228,7 @@ def _can_follow(part: SubRequest, previous: SubRequest) -> bool:
         part.sequences.session is previous.sequences.session
         and (part.request.is_atomic or part.first == previous.first + len(previous.items))
         and part.request.level == previous.request.level
-        and part.request.protocol == previous.request.protocol
+        and part.request.is_atomic == previous.request.is_atomic
         and _role(part) == _role(previous)
         and part.outcome_unknown == previous.outcome_unknown
         and not (part.alone or previous.alone)

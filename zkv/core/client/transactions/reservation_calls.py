@@ -12,7 +12,6 @@ from zkv.core.client.state import ClientState
 from zkv.core.client.timeouts import has_leader_moved
 from zkv.core.client.transactions.reservation import ReleaseCall, RenewCall, ReserveCall, RowKey, Rows
 from zkv.core.client.transactions.reservation_groups import HolderAges, SentReserve, Wanted
-from zkv.core.protocol import features
 from zkv.core.shard.commands import GROUP_BYTES, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.grants.reservations import AgeClock, EndReservation, RenewReservation, Reserved
@@ -165,13 +164,10 @@ class ReservationCalls:
             call.unanswered += 1
 
     def _target(self, info: ShardDescriptor, now_ms: int) -> RequestTarget | None:
-        """Return where to send a reservation, or None if no node is reachable or its protocol is unknown."""
+        """Return where to send a reservation, or None if no node is reachable."""
         shard_map = self._map_cache.map
         assert shard_map is not None
-        target = self._endpoints.target(info, shard_map.nodes, now_ms, any_replica=False)
-        if target is None or self._endpoints.by_address[target.address].protocol < features.OLDEST_PROTOCOL:
-            return None
-        return target
+        return self._endpoints.target(info, shard_map.nodes, now_ms, any_replica=False)
 
     def _give_up(self, numbers: list[int]) -> None:
         for number in numbers:

@@ -11,11 +11,8 @@ from zkv.core.client.request import Request
 from zkv.core.client.retry_policy import attempt_ms, budget_of
 from zkv.core.client.state import ClientState
 from zkv.core.link_waits import transfer_ms, within_timeout
-from zkv.core.protocol import features
-from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.large_values.read_groups import IN_PIECES
 from zkv.core.shard.read_views.messages import (
     PauseWrites,
     PinnedGroup,
@@ -165,7 +162,7 @@ class ShardCalls:
             self._map_cache.request_refresh(now_ms)
         if reply.reason is Reason.ACCESS_DENIED:
             self._end(call, AccessDeniedError(reply.detail))
-        elif not call.ends_if_rejected and reply.detail != IN_PIECES:
+        elif not call.ends_if_rejected:
             call.detail, call.next_ms = reply.detail, now_ms + max(reply.retry_ms, 1)
         else:
             self._end(call, reply.detail)
@@ -218,11 +215,7 @@ class ShardCalls:
             known = self._endpoints.use(nodes.get(node), now_ms)
             other = known if known is not None and known.usable else self._endpoints.first_usable("node")
             target = RequestTarget(other.address, other is not known) if other is not None else None
-        if target is None:
-            return "no node can be reached"
-        if self._endpoints.by_address[target.address].protocol < OLDEST_PROTOCOL:
-            return features.not_stated(target.address)
-        return target
+        return "no node can be reached" if target is None else target
 
     def _new_id(self) -> int:
         self._next_id += 1

@@ -4,7 +4,6 @@ from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, Pendi
 from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
-from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.protocol.settings import MAP_ROW, SETTINGS, SetSettings
 from zkv.core.shard.commands import EFFECT_NONE
@@ -47,7 +46,7 @@ class SettingRequests(PendingRequests[SetSettings]):
             setting = SETTINGS.get(name)
             if setting is None:
                 return f"the coordinator knows no setting {name!r}"
-            if setting.since > max(self._state.protocol, OLDEST_PROTOCOL - 1):  # a refused member can get the entry
+            if setting.since > self._state.protocol:
                 return f"{setting.text} needs protocol {setting.since}: upgrade all coordinators and nodes first"
             if reason := setting.reject_reason(value):
                 return reason

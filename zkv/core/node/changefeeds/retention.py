@@ -136,7 +136,7 @@ class RetentionKeeper:
         if is_pending or not replica.is_current or machine.merging.state.frozen is not None:
             return
         range_version = machine.descriptor.range_version
-        wanted = self._options.added_to(SetChangeRetention(range_version, keep_ms, drop_to), replica, machine)
+        wanted = self._options.added_to(SetChangeRetention(range_version, keep_ms, drop_to), machine)
         if wanted == SetChangeRetention(range_version, machine.history.keep_ms, 0):  # it would change nothing
             return
         entry = self._host.activate(hosted).propose(EntryKind.CHANGE_RETENTION, encode(wanted))

@@ -11,7 +11,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
 
-from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.queued_reads import PAGE_BYTES, QueuedReads
@@ -258,8 +257,7 @@ class ReadViews:
             self._reply(route, SnapshotRows(group.id, is_gone=True))
             return
         if not isinstance(group, KnowsHeaders | PageAfter) and any(has_header(row) for _, row in page[0]):
-            # An older client repeats each rejected page. With this pause, it reports the reason at its deadline.
-            self._reply(route, in_pieces(group.id, limits.DEADLINE_MS_MAX))
+            self._reply(route, in_pieces(group.id))
             return
         self._queued.count(route, sum([len(key) + len(row) for key, row in page[0]]))
         self._reply(route, SnapshotRows(group.id, *page))

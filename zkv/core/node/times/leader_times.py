@@ -15,7 +15,6 @@ from zkv.core.node.times.node_clock import NodeClock
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard.atomic_batch import CHANGING_ROWS, Append, AppendLarge, AtomicGroup, DeleteOnward, PutBlock
 from zkv.core.shard.commands import Put, ReadGroup, ScanGroup, WriteGroup
-from zkv.core.shard.descriptor import members_of
 from zkv.core.shard.expiry.records import Expire
 from zkv.core.shard.read_views.messages import PauseWrites
 from zkv.core.shard.records import TIMED, ClockedBatch, TimedBatch, decode_timed_batch, encode
@@ -196,10 +195,8 @@ class LeaderTimes:
         return max(time_at(self.clock.wall_ms + HORIZON_MS), later_by(self.clock.highest, _HORIZON_MS_MIN))
 
     def _may_log(self, machine: ShardStateMachine) -> bool:
-        """Whether all members can apply an entry with a time. Later ones can too: replicas move to no older node."""
-        if machine.times.last:
-            return True
-        return self.clock.is_agreed and all(self.clock.is_known_to(one.node) for one in members_of(machine.descriptor))
+        """Whether an entry may have a time. The shard's first time waits until the coordinator has given one."""
+        return machine.times.last > 0 or self.clock.is_agreed
 
     def _has_documents(self, table: TableId) -> bool | None:
         """Whether this is the table `documents`, or a restore's replacement for it. None: the node's map lacks it."""

@@ -6,7 +6,6 @@ from typing import Final
 from zkv import limits
 from zkv.core.cluster_clock import Reading
 from zkv.core.commit_times import later_by, time_at
-from zkv.core.protocol.features import COMMIT_TIMES
 from zkv.core.protocol.messages import HeartbeatAck
 from zkv.ids import NodeId
 
@@ -24,11 +23,11 @@ class NodeClock:
 
     - `highest` never falls. No commit that the node has applied is later.
     - `unpromised` is the highest read time that a shard could not promise. Replies pass it on (rule 96).
-    - `is_agreed`: the coordinator's last reply had a time, so all processes know commit times.
+    - `is_agreed`: the coordinator's last reply had a time.
     - `asked` is the number of the last heartbeat, and `answered` that of the last one whose reply had a time.
     - `read_times` has the connections whose clients know commit times, each with the time that its reads must reach.
 
-    The node sets `read_own`, which reads the machine's clock, and `protocol_of`.
+    The node sets `read_own`, which reads the machine's clock.
     """
 
     def __init__(self) -> None:
@@ -38,7 +37,6 @@ class NodeClock:
         self.asked = self.answered = 0
         self.read_times: dict[tuple[NodeId, bytes], int] = {}
         self.read_own: Callable[[], Reading | None] = lambda: None
-        self.protocol_of: Callable[[NodeId], int] = lambda node: 0
         self.wall_ms = 0  # the cluster's time of day at the last `advance`; 0: the node has not learnt it yet
         self._offset_ms: int | None = None
         self._cluster_highest = self._peer_limit = 0
@@ -105,11 +103,6 @@ class NodeClock:
     def read_time(self, route: tuple[NodeId, bytes]) -> int:
         """Return the time up to which the reads of this connection must see all commits, or 0."""
         return min(self.read_times.get(route, 0), self.highest)
-
-    def is_known_to(self, peer: NodeId) -> bool:
-        """Whether the peer can decode messages and entries with times."""
-        protocol = self.protocol_of(peer)
-        return protocol >= COMMIT_TIMES.since if protocol else self.is_agreed
 
     def _forget_silent_routes(self) -> None:
         """Forget the connections whose requests have all timed out. A node does not learn that one has closed."""

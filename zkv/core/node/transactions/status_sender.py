@@ -134,8 +134,7 @@ class StatusSender:
         commits, releases = _take_some(self._commits, node), _take_some(self._releases, node)
         if not (questions or replies or commits or releases):
             return None
-        has_times = self._commit_times or self._read_times or self._clock.unpromised
-        if has_times and (node == self.me or self._clock.is_known_to(node)):
+        if self._commit_times or self._read_times or self._clock.unpromised:
             times = _times_of([*replies, *commits], self._commit_times), _times_of(questions, self._read_times)
             return TimedStatus(questions, replies, commits, releases, *times, self._clock.unpromised)
         return TransactionStatus(questions, replies, commits, releases)

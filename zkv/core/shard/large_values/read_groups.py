@@ -1,21 +1,18 @@
-"""The reads of clients that know large values. Protocol version 4.
+"""The reads whose replies can have the headers of large values. Clients send these in place of their base classes.
 
-All other reads get TOO_LARGE with the detail IN_PIECES if their reply would have a header. A client then repeats the
-read with a request of this module, so it sends none to a cluster without large values.
+Clients without `features.HEADER_READS` send the base classes. Those get TOO_LARGE with the detail IN_PIECES if their
+reply would have a header, and such a client then repeats the read with a request of this module.
 """
 
-from typing import Final, TypeVar, cast
+from typing import Final
 
-from msgspec.structs import astuple
-
-from zkv.core.message import Message
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import EFFECT_NONE, GetWithTtl, ReadGroup, Reason, Rejected, ScanGroup
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.large_values.messages import Place, UploadId
 from zkv.core.shard.read_views.messages import SnapshotPage
 
-G = TypeVar("G", bound=Message)
+# Clients compare the detail with this text, so it must not change.
 IN_PIECES: Final = "a value is larger than 1 MiB, so only a client of release 0.3.0 or later can read it"
 
 
@@ -53,20 +50,7 @@ class ReadPiece(ReadGroup, tag=25, frozen=True, gc=False):
 HeaderReads = ReadHeaders | ReadHeadersWithTtl | ScanHeaders | ReadHeaderChanges | ReadCauses
 KnowsHeaders = HeaderReads | SnapshotHeaders | ReadPiece | CountKeys
 
-_WITH_HEADERS: Final[dict[type[Message], type[Message]]] = {
-    ReadGroup: ReadHeaders,
-    GetWithTtl: ReadHeadersWithTtl,
-    ScanGroup: ScanHeaders,
-    ReadChanges: ReadHeaderChanges,
-    SnapshotPage: SnapshotHeaders,
-}
 
-
-def asking_for_headers(group: G) -> G:
-    """The same read, with headers in its reply."""
-    return cast(G, _WITH_HEADERS.get(type(group), type(group))(*astuple(group)))
-
-
-def in_pieces(number: int, retry_ms: int = 0) -> Rejected:
+def in_pieces(number: int) -> Rejected:
     """Return the rejection of the read with this id, which has met a large value and cannot take its header."""
-    return Rejected(number, Reason.TOO_LARGE, EFFECT_NONE, IN_PIECES, retry_ms)
+    return Rejected(number, Reason.TOO_LARGE, EFFECT_NONE, IN_PIECES)

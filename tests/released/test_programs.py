@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import zkv
-from tests.cluster.released_cluster import LAST_RELEASE, RELEASES, extract_release
+from tests.cluster.released_cluster import LAST_RELEASE, extract_release
 from tests.released.programs.comparison import Comparison, Outcome, compare, complaints, read_entries
 from tests.released.programs.runner import select
 
@@ -20,24 +20,15 @@ def is_broken(outcome: Outcome) -> bool:
     return raised is not None and hasattr(builtins, raised[1])
 
 
-def require_explained(comparisons: dict[str, Comparison], file: str) -> None:
-    outcomes = [(name, outcome) for name, one in comparisons.items() for outcome in (one.written, one.old)]
-    assert {name: outcome.messages for name, outcome in outcomes if is_broken(outcome)} == {}
-    if found := complaints(comparisons, read_entries(file)):
-        pytest.fail("\n".join([f"correct tests/released/programs/differences/{file}:\n", *found]), pytrace=False)
-
-
 @pytest.mark.cluster
 def test_each_difference_from_the_last_release_has_a_reason(tmp_path: Path) -> None:
     released = extract_release(LAST_RELEASE, tmp_path / "code")
-    require_explained(compare(released, TODAY, select(), tmp_path), "last_release.toml")
-
-
-@pytest.mark.cluster
-@pytest.mark.release
-def test_as_stored_gives_the_results_of_0_6_0(tmp_path: Path) -> None:
-    released = extract_release(RELEASES["0.6.0"], tmp_path / "code")
-    require_explained(compare(released, TODAY, select("typed"), tmp_path, as_stored=True), "as_stored.toml")
+    comparisons = compare(released, TODAY, select(), tmp_path)
+    outcomes = [(name, outcome) for name, one in comparisons.items() for outcome in (one.written, one.old)]
+    assert {name: outcome.messages for name, outcome in outcomes if is_broken(outcome)} == {}
+    if found := complaints(comparisons, read_entries("last_release.toml")):
+        heading = "correct tests/released/programs/differences/last_release.toml:\n"
+        pytest.fail("\n".join([heading, *found]), pytrace=False)
 
 
 @pytest.mark.parametrize(

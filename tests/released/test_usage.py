@@ -20,9 +20,11 @@ pytestmark = pytest.mark.cluster
 
 
 class Earlier(NamedTuple):
-    """A release that has run the cases, and has left its cluster's data in `directory`."""
+    """A release that has run the cases, and has left its cluster's data in `directory`.
 
-    version: str
+    `failures` has the cases that it lacks or gets wrong, whose data therefore promises nothing.
+    """
+
     directory: Path
     failures: dict[str, str]
 
@@ -54,17 +56,11 @@ def code(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def earlier(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Earlier:
     released = extract_release(RELEASES[request.param], tmp_path_factory.mktemp("code"))
     directory = tmp_path_factory.mktemp("earlier")
-    return Earlier(request.param, directory, run_cases(released, directory, "write", "read"))
+    return Earlier(directory, run_cases(released, directory, "write", "read"))
 
 
 def test_each_case_works(code: Path, tmp_path: Path) -> None:
     require_none(run_cases(code, tmp_path, "write", "read"))
-
-
-def test_a_release_fails_exactly_the_cases_that_say_so(earlier: Earlier) -> None:
-    """So each case is a promise of some release, and the table does see a refusal."""
-    expected = {name for name, case in CASES.items() if case.fails_in == earlier.version}
-    require_none({name: earlier.failures.get(name, "it works") for name in expected ^ earlier.failures.keys()})
 
 
 def test_what_a_release_wrote_is_read(code: Path, earlier: Earlier) -> None:

@@ -15,7 +15,6 @@ def main() -> int:
     parser.add_argument("old", help="the commit that also writes the data")
     parser.add_argument("new", nargs="?", help="another commit; by default the working tree")
     parser.add_argument("--only", metavar="NAME,...", help="these programs, or those of these files or folders")
-    parser.add_argument("--as-stored", action="store_true", help="NEW declares typed collections with as_stored=True")
     options = parser.parse_args()
     try:
         names = select(*options.only.split(",")) if options.only else select()
@@ -25,7 +24,7 @@ def main() -> int:
         directory = Path(temporary).resolve()
         old = extract_release(options.old, directory / "old-code")
         new = extract_release(options.new, directory / "new-code") if options.new else ROOT
-        comparisons = compare(old, new, names, directory, options.as_stored)
+        comparisons = compare(old, new, names, directory)
     entries = [entry_text(name, one) for name, one in comparisons.items() if one.differs]
     sys.stdout.write("\n".join([*entries, f"# {len(entries)} of {len(names)} programs differ.\n"]))
     return 1 if entries else 0

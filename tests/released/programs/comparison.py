@@ -44,7 +44,7 @@ def _run(code: Path, directory: Path, step: str, names: list[str]) -> dict[str, 
     return {name: Outcome(*outcome) for name, outcome in report["outcomes"].items()}
 
 
-def compare(old: Path, new: Path, names: list[str], directory: Path, as_stored: bool = False) -> dict[str, Comparison]:
+def compare(old: Path, new: Path, names: list[str], directory: Path) -> dict[str, Comparison]:
     """Run the programs with the packages in `old` and `new`, each on its own copy of what `old` has written."""
     first, second = directory / "old", directory / "new"
     first.mkdir()
@@ -52,7 +52,7 @@ def compare(old: Path, new: Path, names: list[str], directory: Path, as_stored: 
     shutil.copytree(first, second)
     with ThreadPoolExecutor() as threads:
         before = threads.submit(_run, old, first, "run", names)
-        after = threads.submit(_run, new, second, "run-as-stored" if as_stored else "run", names)
+        after = threads.submit(_run, new, second, "run", names)
     return {name: Comparison(written[name], before.result()[name], after.result()[name]) for name in names}
 
 

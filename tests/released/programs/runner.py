@@ -3,13 +3,11 @@
 The working directory has the cluster's data in `data`, and gets the outcomes in `report.json`.
 """
 
-import functools
 import importlib
 import json
 import os
 import signal
 import sys
-from collections.abc import Callable
 from pathlib import Path
 
 import zkv
@@ -43,26 +41,6 @@ def select(*wanted: str) -> list[str]:
     return [name for name in PROGRAMS if not wanted or labels[name].intersection(wanted)]
 
 
-def declare_all_as_stored() -> None:
-    """Give `as_stored=True` to each call that declares a typed collection."""
-    from zkv.client.models.aio import AsyncCollectionOpener
-    from zkv.client.models.blocking import CollectionOpener
-
-    def as_stored(declare: Callable) -> Callable:
-        @functools.wraps(declare)
-        def wrapper(self: object, name: str, model: type | None = None, **options: object) -> object:
-            if model is None:
-                return declare(self, name, **options)
-            return declare(self, name, model, **options | {"as_stored": True})
-
-        return wrapper
-
-    for app in (zkv.App, zkv.AsyncApp):
-        app.collection = as_stored(app.collection)
-    for opener in (CollectionOpener, AsyncCollectionOpener):  # `database.collection(...)`
-        opener.__call__ = as_stored(opener.__call__)
-
-
 def outcome(cluster: Cluster, name: str, writing: bool) -> tuple[str, list[str]]:
     """Return the program's result, and the messages of its errors."""
     MESSAGES.clear()
@@ -74,9 +52,7 @@ def outcome(cluster: Cluster, name: str, writing: bool) -> tuple[str, list[str]]
 
 
 def main(step: str, *names: str) -> None:
-    """The step is "write", "run" or "run-as-stored"."""
-    if step == "run-as-stored":
-        declare_all_as_stored()
+    """The step is "write" or "run"."""
     outcomes = {}
     signal.signal(signal.SIGALRM, lambda *_: sys.exit(f"the program {name} has not ended"))
     with Cluster(nodes=1, data=Path.cwd() / "data", gateways=1) as cluster:

@@ -18,12 +18,11 @@ class Site(NamedTuple):
 class Case(NamedTuple):
     """`write` does what the user does, and `read` checks what that has stored. Both raise if something is wrong.
 
-    `read` runs again after an upgrade. `fails_in` names the release that lacks the feature or gets it wrong, if any.
+    `read` runs again after an upgrade.
     """
 
     write: Callable[[Site], object]
     read: Callable[[Site], object]
-    fails_in: str = ""
 
 
 def expect(found: object, wanted: object) -> None:

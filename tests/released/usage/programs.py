@@ -86,13 +86,13 @@ def in_app(value: object) -> Case:
         expect(echo.job("first").result(timeout_s=30), value)
         echo.enqueue(value)  # this job runs after the upgrade
 
-    return Case(write, read, fails_in="0.5.0")
+    return Case(write, read)
 
 
 CASES = {
-    "transaction that skips duplicates": Case(skip_duplicates, read_events, fails_in="0.6.0"),
-    "update of a key field that places nothing": Case(update_key_field, read_events, fails_in="0.6.0"),
-    "backfill and save of an older document": Case(change_older_cart, read_cart, fails_in="0.5.0"),
+    "transaction that skips duplicates": Case(skip_duplicates, read_events),
+    "update of a key field that places nothing": Case(update_key_field, read_events),
+    "backfill and save of an older document": Case(change_older_cart, read_cart),
     "app with a dataclass": in_app(m.Square(3)),
     "app with a Struct": in_app(m.Reading("roof")),
     "app with a computed field": in_app(m.Basket(prices=(Decimal("1.10"),))),

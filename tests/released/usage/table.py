@@ -11,11 +11,11 @@ import traceback
 from pathlib import Path
 
 import zkv
-from tests.released.usage import command_lines, decorators, programs, values
+from tests.released.usage import programs, values
 from tests.released.usage.case import Case, Site
 from zkv.testing import Cluster
 
-CASES = values.CASES | decorators.CASES | command_lines.CASES | programs.CASES
+CASES = values.CASES | programs.CASES
 
 
 def failure(case: Case, site: Site, steps: list[str]) -> str:

@@ -20,7 +20,7 @@ from tests.released.usage.case import Case, Site, expect
 NOON = datetime(2026, 7, 1, 12, tzinfo=UTC)
 
 
-def stored(codec: Any, value: object, content: Callable[[Any], object] = lambda one: one, fails_in: str = "") -> Case:
+def stored(codec: Any, value: object, content: Callable[[Any], object] = lambda one: one) -> Case:
     """The value must return with an equal `content`."""
 
     def write(site: Site) -> None:
@@ -34,7 +34,7 @@ def stored(codec: Any, value: object, content: Callable[[Any], object] = lambda 
         with job:
             expect(content(job.value), content(value))
 
-    return Case(write, read, fails_in)
+    return Case(write, read)
 
 
 def changed(mapping: dict[str, int]) -> dict[str, int]:
@@ -70,29 +70,27 @@ CASES = {
     "time with a zone": stored(datetime, NOON.astimezone(ZoneInfo("Europe/Madrid"))),
     "NamedTuple with an int as float": stored(m.Point, m.Point(1, 2)),
     "TypedDict": stored(m.Film, m.Film(title="Dune", years=[1984, 2021])),
-    "Flask session": stored("json", changed(SecureCookieSession()), fails_in="0.6.0"),
+    "Flask session": stored("json", changed(SecureCookieSession())),
     "Markup as text": stored("text", Markup("<b>tea</b>")),
-    "SQLAlchemy MutableDict": stored("json", changed(MutableDict()), fails_in="0.6.0"),
+    "SQLAlchemy MutableDict": stored("json", changed(MutableDict())),
     "SQLAlchemy MutableList": stored(list[int], MutableList([1, 2])),
-    "ruamel.yaml mapping": stored("json", YAML().load("hosts: [a, b]  # both\nport: 80"), fails_in="0.6.0"),
+    "ruamel.yaml mapping": stored("json", YAML().load("hosts: [a, b]  # both\nport: 80")),
     "dataclass with standard types": stored(
         m.Payment,
         m.Payment(uuid.UUID(int=5), Decimal("0.10"), NOON, timedelta(3), m.Colour.RED, frozenset("ab"), b"\0"),
     ),
     "generic dataclass": stored(m.Page[m.Point], m.Page[m.Point]([m.Point(1, 2.5)])),
-    "dataclass that converts": stored(m.Booking, m.Booking("2026-01-02"), fails_in="0.6.0"),
-    "list of dataclasses that convert": stored(list[m.Booking], [m.Booking("2026-01-02")], fails_in="0.6.0"),
-    "dataclass that draws a number": Case(write_invoices, read_invoices, fails_in="0.6.0"),
-    "dataclass with an Event": stored(
-        m.Upload, m.Upload("a.png"), lambda one: (one.path, one.finished.is_set()), fails_in="0.6.0"
-    ),
+    "dataclass that converts": stored(m.Booking, m.Booking("2026-01-02")),
+    "list of dataclasses that convert": stored(list[m.Booking], [m.Booking("2026-01-02")]),
+    "dataclass that draws a number": Case(write_invoices, read_invoices),
+    "dataclass with an Event": stored(m.Upload, m.Upload("a.png"), lambda one: (one.path, one.finished.is_set())),
     "dataclass with derived values": stored(m.Square, measured(m.Square(3))),
     "msgspec Struct": stored(m.Reading, m.Reading("roof")),
     "attrs with a validator": stored(m.Product, m.Product(" tea ", [1])),
     "attrs that converts": stored(m.Holiday, m.Holiday("2026-12-25")),
-    "pydantic dataclass that converts": stored(m.Post, m.Post("a,b"), fails_in="0.6.0"),
-    "pydantic dataclass that rejects its own output": stored(m.Phone, m.Phone("600"), fails_in="0.6.0"),
-    "pydantic with a private attribute": stored(m.Order, m.Order(product="tea"), m.Order.model_dump, fails_in="0.6.0"),
+    "pydantic dataclass that converts": stored(m.Post, m.Post("a,b")),
+    "pydantic dataclass that rejects its own output": stored(m.Phone, m.Phone("600")),
+    "pydantic with a private attribute": stored(m.Order, m.Order(product="tea"), m.Order.model_dump),
     "pydantic with an alias and extras": stored(
         m.Profile, m.Profile(fullName="Ada", site="https://example.org", age=3)
     ),

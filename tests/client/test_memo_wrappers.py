@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
 from functools import cache, partial, update_wrapper, wraps
-from hashlib import blake2b, sha256
+from hashlib import sha256
 from itertools import product
 from pathlib import Path, PurePosixPath, PureWindowsPath
 from typing import Any, NamedTuple
@@ -308,18 +308,11 @@ def test_keys_do_not_depend_on_the_source_file(tmp_path: Path) -> None:
     assert len(keys[0]) == 2
 
 
-def test_invalidation_covers_the_key_of_the_previous_release() -> None:
-    keys = CallKeys(wrappers(anything, 0)["counting"], "named")
-    assert b"named:" + blake2b(b"0=builtins.int('0x1')", digest_size=20).hexdigest().encode() in keys.to_invalidate(
-        (1,), {}
-    )
-
-
 @pytest.mark.parametrize(
     ("passed", "parameters"), [("0, *args", "db, a, b=1, c=2"), ("*args, db=0", "a, b=1, c=2, db=None")]
 )
 def test_call_has_the_key_of_the_signature_that_its_callers_see(passed: str, parameters: str) -> None:
-    """Release 0.6.0 stores and invalidates only that key."""
+    """So an invalidation by a process that knows only that signature reaches the call."""
     wrapper = f"@(lambda inner: wraps(inner)(lambda *args, **kwargs: inner({passed}, **kwargs)))"
     keys = CallKeys(module_with(f"{wrapper}\ndef page({parameters}): ...")["page"], "page")
     for call in spellings({"a": "x", "b": 5, "c": 2}, {"b": 1, "c": 2}):
@@ -340,9 +333,15 @@ def test_memoize_without_its_options_is_refused(arguments: tuple[Any, ...]) -> N
             owner.memoize(*arguments)
 
 
-def test_invalidation_reaches_each_form_that_the_last_release_has_stored() -> None:
-    keys = CallKeys(validate_call(lambda a, b=1, c=2: None), "page")
-    for args, kwargs in spellings({"a": 7, "b": 1, "c": 2}, {"b": 1, "c": 2}):
-        named = [*zip("abc", args, strict=False), *((repr(name), kwargs[name]) for name in sorted(kwargs))]
-        text = ",".join(f"{name}=builtins.int('{value:#x}')" for name, value in named)
-        assert b"page:" + blake2b(text.encode(), digest_size=20).hexdigest().encode() in keys.to_invalidate((7,), {})
+def test_default_by_keyword_shares_a_key_even_if_the_call_fits_no_signature() -> None:
+    def page(a: int, *, b: int = 1) -> None: ...
+
+    keys = CallKeys(wraps(page)(lambda *args, **kwargs: page(*args[1:], **kwargs)), "page")
+    for called, invalidated in ({"b": 1}, {}), ({}, {"b": 1}):
+        assert {*keys.of_call(("user", 7), called)} & {*keys.to_invalidate(("user", 7), invalidated)}
+
+
+def test_keys_of_an_invalidation_do_not_multiply_with_the_defaults() -> None:
+    keys = CallKeys(validate_call(lambda a, b=1, c=2, d=3, e=4, f=5, g=6, h=7, i=8: None), "page")
+    assert keys.to_invalidate((7,), {}) == [*keys.of_call((7,), {})]
+    assert len(keys.to_invalidate((7,), {})) <= 4

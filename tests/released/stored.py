@@ -200,7 +200,7 @@ def redis_keys(database: redis.Redis) -> list[tuple[bytes, object, bool]]:
 def describe(cluster: Cluster, clients: Clients, data_format: int) -> dict[str, str]:
     """A digest of each part of the data that the archive of this format has, and of what going on with it gives."""
     found = read(cluster, clients, data_format)
-    found |= continue_format_7(cluster, clients) if data_format >= 7 else {}
+    found |= continue_format_7(cluster, clients, has_labels=False) if data_format >= 7 else {}
     return digests(found)
 
 
@@ -208,7 +208,7 @@ def read(cluster: Cluster, clients: Clients, data_format: int) -> dict[str, obje
     found = read_format_3(clients) | (read_format_4(clients) if data_format >= 4 else {})
     found |= read_format_5(clients) if data_format >= 5 else {}
     found |= read_format_6(clients) if data_format >= 6 else {}
-    found |= read_format_7(cluster, clients) if data_format >= 7 else {}
+    found |= read_format_7(cluster, clients, has_labels=False) if data_format >= 7 else {}
     return found
 
 
@@ -277,7 +277,7 @@ def read_format_6(clients: Clients) -> dict[str, object]:
     expiring = sorted(client.scan(table="expiring"))[::7]
     consumers = clients.databases[0].xinfo_consumers("crowded", "workers")
     return {
-        "memoized": price_tag(client, "computed again")("tea", 450),
+        "memoized": price_tag(client, "stored")("tea", 450),  # the row has no label, so this is a miss
         "jobs": numbers,
         "large document": client.documents("billing").orders.find_one({"_id": 1}),
         "expiring": [(key, value, client.get_entry(key, table="expiring").ttl_s is None) for key, value in expiring],

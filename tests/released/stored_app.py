@@ -181,8 +181,9 @@ def duplicate(write: Callable[[], object]) -> int | None:
     return None
 
 
-def read_format_7(cluster: Cluster, clients: Clients) -> dict[str, object]:
-    shop, readings = Bakery(clients.native, "computed again"), clients.mongo.meters.readings
+def read_format_7(cluster: Cluster, clients: Clients, *, has_labels: bool = True) -> dict[str, object]:
+    """A cached result without a label is a miss. Without `has_labels`, the functions compute what was stored."""
+    shop, readings = Bakery(clients.native, "computed again" if has_labels else "stored"), clients.mongo.meters.readings
     states = [shop.bill.job(name).status().state for name in ("done", "delayed", "cancelled", "10")]
     dead = shop.mail.job("dead").status()
     is_restored = not (cluster.folder_of("node1").parents[1] / "backup.key").exists()  # a backup has no settings
@@ -236,11 +237,14 @@ CONTINUED = {
 }
 
 
-def continue_format_7(cluster: Cluster, clients: Clients) -> dict[str, object]:
+def continue_format_7(cluster: Cluster, clients: Clients, *, has_labels: bool = True) -> dict[str, object]:
     """This changes the stored state, so a new archive records CONTINUED instead."""
     shop, readings = Bakery(clients.native, "computed again"), clients.mongo.meters.readings
     command(cluster, "queues", "requeue", "tasks:default", "--app", "bakery", "--all")
     run_jobs(shop.app)
+    if not has_labels:
+        for tenant in ("ada", "bob"):
+            Bakery(clients.native, "stored").menu(tenant, 2)
     shop.menu.invalidate_group("ada")
     readings.update_one({"_id": 24}, {"$set": {"site.tenant": "moved again"}})
 

@@ -8,9 +8,11 @@ from zkv.core.client.tables import TableCodec
 from zkv.core.shard.atomic_batch import CheckVersion, ExtendTtl, PutWithTtl
 from zkv.errors import QuotaExceeded
 
+LABEL = b"~" + b"0" * 24
+
 
 def new_entry() -> MemoEntry[object]:
-    return MemoEntry(TableCodec("t", "json"), b"k", MemoPolicy(60, 3, 60), Clock())
+    return MemoEntry(TableCodec("t", "json"), b"k", LABEL, MemoPolicy(60, 3, 60), Clock())
 
 
 def row(value: bytes, version: int) -> VersionedValue:
@@ -22,15 +24,22 @@ def test_result_replaces_only_the_own_claim() -> None:
     next(steps := by_lists(entry.find(b"me")))
     assert operations(steps.send([None])) == [PutWithTtl(b"k", b"?me", 3_000, 0), ExtendTtl(b"k", 3_000)]
     assert finish(steps, 5) is None
-    assert operations(next(steps := by_lists(entry.store(7)))) == [PutWithTtl(b"k", b"=7", 60_000, 5)]
+    assert operations(next(steps := by_lists(entry.store(7)))) == [PutWithTtl(b"k", LABEL + b"=7", 60_000, 5)]
     assert (finish(steps, GONE), entry.refusal, list(entry.leave(None))) == (7, None, [])
+
+
+def test_claim_replaces_a_result_without_a_label() -> None:
+    entry = new_entry()
+    next(steps := by_lists(entry.find(b"me")))
+    assert operations(steps.send([row(b"=7", 4)]))[0] == PutWithTtl(b"k", b"?me", 3_000, 4)
+    assert (finish(steps, 5), entry.is_held) == (None, True)
 
 
 def test_waiter_sends_one_wait_and_one_more_read() -> None:
     next(steps := by_lists(new_entry().find(b"me")))
     assert operations(steps.send([row(b"?other", 5)])) == [CheckVersion(b"k", 5)]
     assert operations(steps.send([True])) == [b"k"]
-    assert finish(steps, row(b"=null", 6)) == Hit(None)
+    assert finish(steps, row(LABEL + b"=null", 6)) == Hit(None)
 
 
 def test_waiter_computes_without_storing_after_three_claims_without_a_result() -> None:

@@ -2,12 +2,12 @@
 
 import inspect
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from hashlib import blake2b
 from inspect import Parameter
-from itertools import chain, combinations, count, product
-from typing import Any, Final, TypeAlias
+from itertools import chain, count
+from typing import Any, TypeAlias
 
 from zkv.client.memoize.arguments import id_as_text, text_of, written
 from zkv.client.memoize.names import function_name
@@ -18,7 +18,6 @@ from zkv.errors import InvalidRequest
 
 _Named: TypeAlias = Mapping[str, object]
 _Reading: TypeAlias = dict[str, Any]  # by parameter: its index or indexes in (*args, *keyword values, *defaults)
-_DEFAULTS_MAX: Final = 8  # with more, a call has too many forms, and release 0.6.0 refuses to invalidate it
 
 
 class CallKeys:
@@ -55,6 +54,7 @@ class CallKeys:
         certain = self._positional if declared.keeps_positions else []
         self._skipped = [at for at, name in enumerate(certain) if name in self._ignored]
         self._default_texts = {name: text_of(self._defaults[name]) for name in self._defaults.keys() - self._ignored}
+        self._default_texts |= {ascii(name): text for name, text in self._default_texts.items()}  # see `_as_spelled`
 
     def of_call(self, args: tuple[object, ...], kwargs: _Named) -> tuple[bytes, ...]:
         """Return the keys of a call, beginning with that of its result. The call may omit ignored arguments.
@@ -95,12 +95,8 @@ class CallKeys:
         return self._key({"beside": (key + label).hex()})
 
     def to_invalidate(self, args: tuple[object, ...], kwargs: _Named) -> list[bytes]:
-        """Return the keys of a call, and those of its forms, under which release 0.6.0 can have a result."""
-        keys = [*self._keys_of(self._readings(len(args), *kwargs), args, kwargs)]
-        if not (self._is_exact or self._ignored):
-            given, named = [*map(text_of, args)], {name: text_of(value) for name, value in kwargs.items()}
-            keys += map(self._key, self._forms(given, named))
-        return [key for key in dict.fromkeys(keys) if key != self.unstored]
+        """Return the keys of all readings of a call, also of those that `of_call` does not need."""
+        return [key for key in self._keys_of(self._readings(len(args), *kwargs), args, kwargs) if key != self.unstored]
 
     def is_of_call(self, key: bytes) -> bool:
         """Whether a key with `prefix` is of this function. The keys of other names or data can begin alike."""
@@ -151,22 +147,10 @@ class CallKeys:
                 raise TypeError(f"missing a required argument: {min(missing)!r}")
             kept = {n: at for n, at in bound.arguments.items() if n not in self._ignored and at not in replaced}
             readings.append(kept | further)
-        # Of a call that does not fit the declared signature, release 0.6.0 may invalidate only the forms.
+        # A call that does not fit the declared signature also has the key of its arguments as it spells them.
         if not readings or not (self._ignored or readings[0].keys() == self._parameters.keys()):
             readings.append(self._as_spelled(range(length), named))
         return [reading for index, reading in enumerate(readings) if reading not in readings[:index]]
-
-    def _forms(self, given: list[str], named: dict[str, str]) -> Iterator[dict[str, str]]:
-        """Yield the call with each number of positional arguments, and with more and more defaults by keyword."""
-        yield self._as_spelled(given, named)
-        texts = self._default_texts | dict(zip(self._positional, given, strict=False)) | named
-        positional = [texts.get(name, "") for name in self._positional] + given[len(self._positional) :]
-        optional = {name for name, text in self._default_texts.items() if texts[name] == text}
-        most = len(optional) if len(optional) <= _DEFAULTS_MAX else 1
-        for size, length in product(range(most + 1), range(len(positional) + 1)):
-            rest = texts.keys() - self._positional[:length]
-            for passed in combinations(sorted(filter(texts.get, rest & optional)), size):
-                yield self._as_spelled(positional[:length], {name: texts[name] for name in (*rest - optional, *passed)})
 
     def _as_spelled(self, args: Iterable[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         by_position = dict(zip(chain(self._positional, map(str, count())), args, strict=False))

@@ -7,15 +7,13 @@ from hashlib import blake2b
 from types import SimpleNamespace
 from typing import Any, get_type_hints
 
-from zkv.core.apps.memoize.entry import UNLABELLED, Labels
 from zkv.core.client.codecs.object_state import layout_of
 from zkv.core.client.codecs.validation import declared_parts
 
 
-def labels_of(types: str, form: str) -> Labels:
-    """Return the labels of a call. Earlier releases wrote none, so their rows count only if the form is certain."""
-    label = b"~" + blake2b(f"{types} {form}".encode(), digest_size=12).hexdigest().encode()
-    return (label,) if form else (label, *UNLABELLED)
+def label_of(types: str, form: str) -> bytes:
+    """Return the label of a call, from its `result_types` and from what a wrapper can see of its form."""
+    return b"~" + blake2b(f"{types} {form}".encode(), digest_size=12).hexdigest().encode()
 
 
 def return_type(function: Callable[..., Any]) -> Any:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, Protocol, Self
 from zkv.client.locks.blocking import lock_owner
 from zkv.client.memoize.group_keys import GroupKeys
 from zkv.client.memoize.keys import CallKeys
-from zkv.client.memoize.labels import labels_of, result_types, return_type
+from zkv.client.memoize.labels import label_of, result_types, return_type
 from zkv.client.renewal import AsyncRenewed, Renewed
 from zkv.client.runners import run, run_async, run_to_end
 from zkv.client.shared_methods import twin_of
@@ -104,7 +104,7 @@ class _Function(Generic[P, R]):
         self._policy = policy
         self._function = function
         types = cache(lambda: result_types(function, codec.given))  # the module can define a type after the function
-        self._labels = lru_cache(256)(lambda form: labels_of(types(), self._keys.state + form))
+        self._label = lru_cache(256)(lambda form: label_of(types(), self._keys.state + form))
         update_wrapper(cast(Any, self), function, updated=())
 
     def within(self, txn: TransactionWrites) -> MemoizedTransaction[P]:
@@ -132,29 +132,25 @@ class _Function(Generic[P, R]):
 
         None: the call's row is taken. `taken` is that row, if the call has read its second one.
         """
-        key, codec, policy, labels = own[0], self._codec, self._policy, self._labels(form)
+        key, codec, policy, label = own[0], self._codec, self._policy, self._label(form)
         keys = key, *groups, *own[1:]
-        if hit := current_hit(codec, keys, read, labels) if keys[1:] else hit_in(codec, key, read, b"", labels):
-            return hit
-        # The results of earlier releases, which have no label, depend only on the generations of groups.
-        if own[1:] and (hit := current_hit(codec, (key, *groups), read, labels[1:])):
+        if hit := current_hit(codec, keys, read, label) if keys[1:] else hit_in(codec, key, read, b"", label):
             return hit
         row = (read[key] and unpack_row_with_ttl(read[key])[0].value) if keys[1:] else read
-        if row and is_taken(row, labels):
+        if row and is_taken(row, label):
             return None
         entry: MemoEntry[R]
         if keys[1:]:
-            entry = GroupedEntry(codec, keys, policy, now_ms, read, taken)
+            entry = GroupedEntry(codec, keys, label, policy, now_ms, read, taken)
         else:
-            entry = MemoEntry(codec, key, policy, now_ms)
-        entry.labels = labels
+            entry = MemoEntry(codec, key, label, policy, now_ms)
         if self._keys.unstored in own:
             what = "an argument cannot be part of a cache key"
             entry.refusal = InvalidRequest(what, advice="pass ignored arguments by keyword")
         return entry
 
     def _with_second_row(self, own: Keys, form: str) -> Keys:
-        return self._keys.beside(own[0], self._labels(form)[0]), *own
+        return self._keys.beside(own[0], self._label(form)), *own
 
 
 class Memoized(_Function[P, R]):

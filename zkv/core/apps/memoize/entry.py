@@ -14,7 +14,7 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
-from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Final, Generic, NamedTuple, TypeVar
 
 from zkv.core.client import operations as ops
 from zkv.core.client.durations import Duration, seconds
@@ -37,11 +37,9 @@ from zkv.errors import (
 )
 
 T = TypeVar("T")
-Labels: TypeAlias = tuple[bytes, ...]  # those that a call accepts; it writes the first
-UNLABELLED: Final = (b"",)
 CLAIM: Final = b"?"  # the first byte of a row; the stamp and the owner follow
 _RESULT: Final = b"="  # it lies between the stamp and label, and the encoded result
-_HEAD: Final = re.compile(rb"(?:#[0-9a-f]{24})*(~[0-9a-f]{24}|)=")  # of a result: its stamp and its label
+_HEAD: Final = re.compile(rb"(?:#[0-9a-f]{24})*(~[0-9a-f]{24})=")  # of a result: its stamp and its label
 _TOKEN: Final = re.compile(rb"#[0-9a-f]{24}")
 _TRIES_MAX: Final = 10  # a caller that has failed so often to get the claim computes without it
 _CLAIMS_MAX: Final = 3  # after so many without a result, a caller stops waiting, or all callers would run one by one
@@ -67,19 +65,16 @@ class MemoPolicy:
         self.wait_s = inf if wait_s is None else seconds(wait_s, "wait_s")
 
 
-def hit_in(
-    codec: TableCodec[T], key: bytes, row: bytes | None, stamp: bytes = b"", labels: Labels = UNLABELLED
-) -> Hit[T] | None:
+def hit_in(codec: TableCodec[T], key: bytes, row: bytes | None, stamp: bytes, label: bytes) -> Hit[T] | None:
     """Return the result in a row, or None. One that the codec cannot decode, as after a change of its type, is none."""
-    for label in labels:
-        if row is not None and row.startswith(head := stamp + label + _RESULT):
-            with suppress(CodecError):
-                return Hit(codec.decode(key, row[len(head) :]))
+    if row is not None and row.startswith(head := stamp + label + _RESULT):
+        with suppress(CodecError):
+            return Hit(codec.decode(key, row[len(head) :]))
     return None
 
 
 def label_in(row: bytes) -> bytes | None:
-    """Return the label of the result in a row, or None if the row has no result."""
+    """Return the label of a row's result, or None if it has none. A call replaces a result without a label."""
     head = _HEAD.match(row)
     return None if head is None else head[1]
 
@@ -89,9 +84,9 @@ def is_token(row: bytes) -> bool:
     return _TOKEN.fullmatch(row) is not None
 
 
-def is_taken(row: bytes, labels: Labels) -> bool:
+def is_taken(row: bytes, label: bytes) -> bool:
     """Whether a call's row has what other callers need: a result with another label, or a generation."""
-    return label_in(row) not in (None, *labels) or is_token(row)
+    return label_in(row) not in (None, label) or is_token(row)
 
 
 class MemoEntry(LockState, Generic[T]):
@@ -100,14 +95,16 @@ class MemoEntry(LockState, Generic[T]):
     If `find` sets `is_taken`, the call begins again with its second row.
     """
 
-    def __init__(self, codec: TableCodec[T], key: bytes, policy: MemoPolicy, clock: Callable[[], int]) -> None:
+    def __init__(
+        self, codec: TableCodec[T], key: bytes, label: bytes, policy: MemoPolicy, clock: Callable[[], int]
+    ) -> None:
         super().__init__(key, codec.name, policy.lease_s, clock)
         self.call = Acquisition()
         self.refusal: ZkvError | None = None  # why the claim or the result was not stored
-        self.labels: Labels = UNLABELLED
         self.is_taken = False
         self.send_result: Callable[[KeyRequest[int]], Steps[object]] = result_of
         self._codec = codec
+        self._label = label
         self._policy = policy
         self._stamp = b""  # a function without groups has none
 
@@ -122,9 +119,9 @@ class MemoEntry(LockState, Generic[T]):
         while not (self.call.is_abandoned or self.is_held) and tries < _TRIES_MAX:
             row = None if was_absent else (yield from self._read(owner))
             was_absent = False  # the claim itself requires that there is no row
-            if row is not None and (hit := hit_in(self._codec, self.name, row.value, self._stamp, self.labels)):
+            if row is not None and (hit := hit_in(self._codec, self.name, row.value, self._stamp, self._label)):
                 return hit
-            if row is not None and is_taken(row.value, self.labels):
+            if row is not None and is_taken(row.value, self._label):
                 self.is_taken = True
                 break
             if row is not None and row.value.startswith(CLAIM + self._stamp):
@@ -146,7 +143,7 @@ class MemoEntry(LockState, Generic[T]):
         data = self._codec.encode(self.name, result)
         decoded = self._codec.decode(self.name, data)
         if self.is_held:
-            value, ttl_s = self._stamp + self.labels[0] + _RESULT + data, self._policy.ttl_s
+            value, ttl_s = self._stamp + self._label + _RESULT + data, self._policy.ttl_s
             try:
                 put = ops.put(self.name, value, table=self._table, if_version=self._held(), ttl_s=ttl_s)
                 with suppress(ConditionFailed):

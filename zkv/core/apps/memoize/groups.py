@@ -22,17 +22,7 @@ from math import inf
 from typing import Final, TypeAlias, TypeVar
 
 from zkv import limits
-from zkv.core.apps.memoize.entry import (
-    CLAIM,
-    UNLABELLED,
-    Hit,
-    Labels,
-    MemoEntry,
-    MemoPolicy,
-    hit_in,
-    is_token,
-    label_in,
-)
+from zkv.core.apps.memoize.entry import CLAIM, Hit, MemoEntry, MemoPolicy, hit_in, is_token, label_in
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.request import READ, WITH_TTL, KeyRequest
@@ -55,7 +45,7 @@ def read_rows(table: str, keys: Keys) -> KeyRequest[StoredRows]:
     return KeyRequest(READ, table, WITH_TTL, keys, lambda rows, _reply: list(rows), size, single=False)
 
 
-def current_hit(codec: TableCodec[T], keys: Keys, rows: StoredRows, labels: Labels = UNLABELLED) -> Hit[T] | None:
+def current_hit(codec: TableCodec[T], keys: Keys, rows: StoredRows, label: bytes) -> Hit[T] | None:
     """Return the call's result if its stamp is that of the generations, or else None."""
     stamp = b""
     for key in keys[1:]:
@@ -63,7 +53,7 @@ def current_hit(codec: TableCodec[T], keys: Keys, rows: StoredRows, labels: Labe
             return None
         stamp += token
     stored = rows[keys[0]]
-    return None if stored is None else hit_in(codec, keys[0], unpack_row_with_ttl(stored)[0].value, stamp, labels)
+    return None if stored is None else hit_in(codec, keys[0], unpack_row_with_ttl(stored)[0].value, stamp, label)
 
 
 def _token_in(row: Row) -> bytes | None:
@@ -97,12 +87,13 @@ class GroupedEntry(MemoEntry[T]):
         self,
         codec: TableCodec[T],
         keys: Keys,
+        label: bytes,
         policy: MemoPolicy,
         clock: Callable[[], int],
         rows: StoredRows,
         taken: bytes = b"",
     ) -> None:
-        super().__init__(codec, keys[0], policy, clock)
+        super().__init__(codec, keys[0], label, policy, clock)
         self._taken = taken
         self._keys = keys
         self._first_rows = rows

@@ -12,7 +12,7 @@ from itertools import count
 from typing import Final, NamedTuple
 
 from zkv.core.apps.memoize.deletion import drop_results
-from zkv.core.apps.memoize.entry import UNLABELLED, Labels, MemoEntry, MemoPolicy, hit_in
+from zkv.core.apps.memoize.entry import MemoEntry, MemoPolicy, hit_in
 from zkv.core.apps.memoize.groups import GroupedEntry, Keys, current_hit, read_rows
 from zkv.core.client import operations as op
 from zkv.core.client.steps import Pause, Steps, result_of
@@ -33,7 +33,7 @@ _GROUPED: Final[tuple[Keys, ...]] = (
     (b"t/memo:2", b"h/memo#", b"h/memo#a"),
     (b"h/memo:3", b"h/memo#", b"t/memo#b"),
 )
-_TWO_LABELS: Final[tuple[Labels, ...]] = (UNLABELLED, (b"~" + b"0" * 24,))
+_TWO_LABELS: Final = (b"~" + b"0" * 24, b"~" + b"1" * 24)
 
 
 class _Inputs(NamedTuple):
@@ -91,18 +91,17 @@ class MemoizedCalls:
     def _result(self, worker: Worker, keys: Keys) -> Steps[tuple[int, int]]:
         policy = MemoPolicy(worker.rng.choice([0.05, 0.3, 3_600]), worker.scene.lengthened_ms(300) / 1_000, wait_s=1)
         clock = worker.client.clock.now_ms
-        codec, labels = self._codec, worker.rng.choice(self._labels)
-        for used, taken in (keys, b""), ((keys[0] + b":second" + labels[0], *keys), keys[0]):
+        codec, label = self._codec, worker.rng.choice(self._labels)
+        for used, taken in (keys, b""), ((keys[0] + b":second" + label, *keys), keys[0]):
             if len(used) == 1:
                 row = yield from result_of(op.get(used[0], table=self._table))
-                hit, entry = hit_in(codec, used[0], row, b"", labels), MemoEntry(codec, used[0], policy, clock)
+                hit, entry = hit_in(codec, used[0], row, b"", label), MemoEntry(codec, used[0], label, policy, clock)
             else:
                 rows = yield from result_of(read_rows(self._table, used))
                 hit, entry = (
-                    current_hit(codec, used, rows, labels),
-                    GroupedEntry(codec, used, policy, clock, rows, taken),
+                    current_hit(codec, used, rows, label),
+                    GroupedEntry(codec, used, label, policy, clock, rows, taken),
                 )
-            entry.labels = labels
             if hit := hit or (yield from entry.find(b"%d" % next(self._owners))):
                 return hit.value
             if not entry.is_taken:

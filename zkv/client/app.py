@@ -192,7 +192,6 @@ class App:
         per_tenant: bool = False,
         indexes: "Indexes" = (),
         times: "Times" = "exact",
-        as_stored: bool = False,
     ) -> "TypedCollection[T]": ...
     def collection(
         self,
@@ -202,7 +201,6 @@ class App:
         per_tenant: bool = False,
         indexes: "Indexes" = (),
         times: "Times" = "exact",
-        as_stored: bool = False,
         codec_options: "CodecOptions[Any] | None" = None,
     ) -> "Collection | TypedCollection[T]":
         """Return a collection of documents, which its first insert creates. This sends no request.
@@ -212,8 +210,6 @@ class App:
         - `indexes`, with a model or `per_tenant`: names of fields, or `Index` objects. No write happens without them.
         - `times`: "exact" refuses a datetime of the model unless it is in UTC and has whole milliseconds. "utc"
           converts it. "naive" is for datetimes without a zone, and also drops their microseconds.
-        - `as_stored`: filters see stored values, a replacement keeps no field, None counts in a unique index, a dropped
-          index is built again, and nothing hidden is built.
         - `codec_options`, without a model: see `Client.documents`.
         """
         database = self.client.documents(self._name, codec_options=codec_options)
@@ -223,9 +219,9 @@ class App:
         if per_tenant:
             from zkv.client.models.per_tenant import open_per_tenant
 
-            collection = open_per_tenant(database[name], model, indexes, times, as_stored)
+            collection = open_per_tenant(database[name], model, indexes, times)
         else:
-            collection = database.collection(name, model, indexes=indexes, times=times, as_stored=as_stored)
+            collection = database.collection(name, model, indexes=indexes, times=times)
         self._declared.add_collection(collection, per_tenant=per_tenant)
         return collection
 

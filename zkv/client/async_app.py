@@ -153,7 +153,6 @@ class AsyncApp:
         per_tenant: bool = False,
         indexes: "Indexes" = (),
         times: "Times" = "exact",
-        as_stored: bool = False,
     ) -> "AsyncTypedCollection[T]": ...
     def collection(
         self,
@@ -163,7 +162,6 @@ class AsyncApp:
         per_tenant: bool = False,
         indexes: "Indexes" = (),
         times: "Times" = "exact",
-        as_stored: bool = False,
         codec_options: "CodecOptions[Any] | None" = None,
     ) -> "AsyncCollection | AsyncTypedCollection[T]":
         database = self.client.documents(self._name, codec_options=codec_options)
@@ -173,9 +171,9 @@ class AsyncApp:
         if per_tenant:
             from zkv.client.models.per_tenant import open_per_tenant
 
-            collection = open_per_tenant(database[name], model, indexes, times, as_stored)
+            collection = open_per_tenant(database[name], model, indexes, times)
         else:
-            collection = database.collection(name, model, indexes=indexes, times=times, as_stored=as_stored)
+            collection = database.collection(name, model, indexes=indexes, times=times)
         self._declared.add_collection(collection, per_tenant=per_tenant)
         return collection
 

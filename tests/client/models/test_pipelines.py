@@ -72,11 +72,10 @@ def sales() -> Any:
     return sales
 
 
-def test_a_sum_counts_the_default_unless_the_collection_is_seen_as_stored(sales: Any) -> None:
+def test_a_sum_counts_the_default_except_through_raw(sales: Any) -> None:
     pipeline = [{"$group": {"_id": None, "sum": {"$sum": "$total"}}}]
     assert sales.aggregate(pipeline).to_list() == [{"_id": None, "sum": Decimal(1226)}]
-    stored = zkv.Database(sales._scope, "shop").collection("things", Sale, as_stored=True)
-    assert stored.aggregate(pipeline).to_list() == [{"_id": None, "sum": Decimal(626)}]
+    assert [str(one["sum"]) for one in sales.raw.aggregate(pipeline)] == ["626"]
 
 
 def test_whole_documents_are_the_read_models(sales: Any) -> None:

@@ -41,16 +41,15 @@ class CollectionRun:
             for one in declared.models:  # they can come from several objects of the app
                 one.declare_beside(other)
         self._models = [one.in_database(namespace.database) if declared.per_tenant else one for one in declared.models]
-        self._forms = [one.form for one in self._models if not one.mapping.as_stored]
+        self._forms = [one.form for one in self._models]
         self._kept: dict[bytes, set[str]] = {}  # for each `_id` of the page, the fields that `in_form` has kept
         self._specs = declared.specs
         self._indexes = store.index_migration(namespace, self._specs)
 
     def text_marks(self) -> Steps[None]:
         """Record where the models read text as another type, and which of these fields have text."""
-        forms = [one.form for one in self._models]
         if self._forms and not self._report.is_check:
-            yield from self._store.renew_text_marks(self._namespace, partial(common_readers, forms))
+            yield from self._store.renew_text_marks(self._namespace, partial(common_readers, self._forms))
 
     def documents(self, progress: Progress, *, prune: bool = False) -> Steps[None]:
         """Run the migrations, and store the documents in their form. A check looks for duplicates instead."""

@@ -169,24 +169,18 @@ class AsyncCollectionOpener(AsyncCollection):
 
     @overload
     def __call__(
-        self, name: str, model: None = None, *, indexes: Indexes = (), times: Times = "exact", as_stored: bool = False
+        self, name: str, model: None = None, *, indexes: Indexes = (), times: Times = "exact"
     ) -> AsyncCollection: ...
     @overload
     def __call__(
-        self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact", as_stored: bool = False
+        self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact"
     ) -> AsyncTypedCollection[M]: ...
     def __call__(
-        self,
-        name: str,
-        model: type[M] | None = None,
-        *,
-        indexes: Indexes = (),
-        times: Times = "exact",
-        as_stored: bool = False,
+        self, name: str, model: type[M] | None = None, *, indexes: Indexes = (), times: Times = "exact"
     ) -> AsyncCollection | AsyncTypedCollection[M]:
         """Return the collection with this name. It is typed if it has a model."""
         namespace = Namespace(self._namespace.database, name)
         if model is None:
-            require_no_options(indexes, times, as_stored)
+            require_no_options(indexes, times)
             return AsyncCollection(self._scope, namespace)
-        return AsyncTypedCollection(self._scope, Declaration(self._scope, namespace, model, indexes, times, as_stored))
+        return AsyncTypedCollection(self._scope, Declaration(self._scope, namespace, model, indexes, times))

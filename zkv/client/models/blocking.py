@@ -161,24 +161,18 @@ class CollectionOpener(Collection):
 
     @overload
     def __call__(
-        self, name: str, model: None = None, *, indexes: Indexes = (), times: Times = "exact", as_stored: bool = False
+        self, name: str, model: None = None, *, indexes: Indexes = (), times: Times = "exact"
     ) -> Collection: ...
     @overload
     def __call__(
-        self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact", as_stored: bool = False
+        self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact"
     ) -> TypedCollection[M]: ...
     def __call__(
-        self,
-        name: str,
-        model: type[M] | None = None,
-        *,
-        indexes: Indexes = (),
-        times: Times = "exact",
-        as_stored: bool = False,
+        self, name: str, model: type[M] | None = None, *, indexes: Indexes = (), times: Times = "exact"
     ) -> Collection | TypedCollection[M]:
         """Return the collection with this name. It is typed if it has a model."""
         namespace = Namespace(self._namespace.database, name)
         if model is None:
-            require_no_options(indexes, times, as_stored)
+            require_no_options(indexes, times)
             return Collection(self._scope, namespace)
-        return TypedCollection(self._scope, Declaration(self._scope, namespace, model, indexes, times, as_stored))
+        return TypedCollection(self._scope, Declaration(self._scope, namespace, model, indexes, times))

@@ -41,7 +41,7 @@ class IndexUpkeep:
     """The work on indexes for one call of a typed collection.
 
     Invariant: a document is written only to a state of the collection in which no declared index blocks. The one
-    exception is a `Repair`. The `form` is None for a collection with the option `as_stored`.
+    exception is a `Repair`. The `form` is None for a collection of dicts.
     """
 
     _repair: Repair | None = None
@@ -53,6 +53,11 @@ class IndexUpkeep:
         self._store, self._client_store = store, scope.outer_store()
         self._buffer, self._is_in_transaction = scope.buffer, scope.buffer is not None
         self._namespace, self._indexes = namespace, indexes
+
+    @property
+    def counting_nulls(self) -> frozenset[str]:
+        """The names of the indexes that no write of this handle may change to allow many Nones."""
+        return self._indexes.counting_nulls
 
     def ensure(self) -> Steps[None]:
         """Create the declared indexes, except those that a migration has removed. Raises DocumentError."""
@@ -158,8 +163,6 @@ class IndexUpkeep:
         A TTL index begins to delete documents, so only a transaction or a query with a hint builds it.
         """
         declarations = self._declarations
-        if not self._indexes.are_built_by_reads and not self._is_in_transaction:
-            return
         if self._is_in_transaction and (yield from self._prepare_inside(creates=self._indexes.has_search)):
             return
         creates = self._is_in_transaction or self._indexes.has_search

@@ -19,9 +19,8 @@ T = TypeVar("T")
 def _write(method: Callable[..., Steps[T]]) -> Callable[..., Steps[T]]:
     def write(self: "IndexedMethods", /, *args: Any, **options: Any) -> Steps[T]:
         def write_to(store: DocumentStore) -> "Steps[T]":
-            return method(
-                CollectionMethods(store.checking(self._check), self._namespace, self._types), *args, **options
-            )
+            checked = store.checking(self._check, None, self._upkeep.counting_nulls)
+            return method(CollectionMethods(checked, self._namespace, self._types), *args, **options)
 
         return self._upkeep.write(write_to, len(args[0]) if method is CollectionMethods.insert_many else 0)
 

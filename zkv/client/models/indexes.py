@@ -12,17 +12,36 @@ from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.queries import Translation
 from zkv.documents.methods import IndexKeys, index_spec, sort_fields
 from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
+from zkv.documents.store.indexes.declared import NULLS_DISTINCT, counts_nulls
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import NOT_NULL, Collection
 from zkv.errors import InvalidRequest
 
 
 class Index:
-    """An index that a collection declares, with the arguments of `create_index`: `Index("email", unique=True)`."""
+    """An index that a collection declares, with the arguments of `create_index`: `Index("email", unique=True)`.
 
-    def __init__(self, keys: IndexKeys, **options: Any) -> None:
+    With `nulls_distinct=False`, a unique index counts None as a value, so only one document may lack the value.
+    Raises InvalidRequest for that option without `unique=True`, or with `sparse=True`.
+    """
+
+    def __init__(self, keys: IndexKeys, *, nulls_distinct: Literal[False] | None = None, **options: Any) -> None:
         self.keys = keys
         self.options = options
+        if nulls_distinct is not None:
+            _check_nulls_distinct(nulls_distinct, options)
+            options[NULLS_DISTINCT] = False
+
+
+def _check_nulls_distinct(given: object, options: Mapping[str, Any]) -> None:
+    if given is not False:
+        advice = "leave it out: a unique index on one optional field of a model then allows many Nones"
+        raise InvalidRequest(f"nulls_distinct can only be False, not {given!r}", advice=advice)
+    if not options.get("unique"):
+        raise InvalidRequest("nulls_distinct=False needs a unique index", advice="add `unique=True`")
+    if options.get("sparse"):
+        what = "nulls_distinct=False counts the documents that lack the value, but a sparse index leaves them out"
+        raise InvalidRequest(what, advice="remove `sparse=True`")
 
 
 Indexes: TypeAlias = Sequence[Index | str]
@@ -45,7 +64,6 @@ class DeclaredIndexes:
         self._original: DeclaredIndexes | None = None
         self._indexes = [Index(one) if isinstance(one, str) else one for one in indexes]
         self.is_empty = not indexes
-        self.are_built_by_reads = mapping is None or not mapping.as_stored
         self._begin()
 
     def for_tenant(self) -> "DeclaredIndexes":
@@ -72,6 +90,11 @@ class DeclaredIndexes:
             return [self._spec(self._mapping, one) for one in self._indexes]
 
     @cached_property
+    def counting_nulls(self) -> frozenset[str]:
+        """The names of the indexes with `nulls_distinct=False`. Dicts have no optional fields, so there it has all."""
+        return frozenset(spec["name"] for spec in self.specs if self._mapping is None or counts_nulls(spec))
+
+    @cached_property
     def has_search(self) -> bool:
         """Whether there is an index of texts or locations."""
         return any(kind in ("text", "2d", "2dsphere") for spec in self.specs for kind in spec["key"].values())
@@ -84,7 +107,7 @@ class DeclaredIndexes:
             if isinstance(options.get(name), Mapping):
                 options[name] = translation.order(options[name])
         key = translation.order(index.keys)
-        if options.get("unique") and not mapping.as_stored and (len(key) == 1 or options.get("sparse")):
+        if options.get("unique") and NULLS_DISTINCT not in options and (len(key) == 1 or options.get("sparse")):
             paths = [translation.path(path)[0] for path in sort_fields(index.keys) if _is_optional(translation, path)]
             _leave_out_none(options, [path for path in paths if path != "_id" and key[path] in (1, -1)])
         return decode(encode(index_spec(key, options)))

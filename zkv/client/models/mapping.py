@@ -37,12 +37,9 @@ class ModelMapping(Generic[M]):
 
     - `collection` is the full name of their collection, for errors.
     - `others` has the other models that the app declares for it.
-    - `as_stored` is that option of the collection.
     """
 
-    def __init__(
-        self, model: type[M], times: Times, collection: str, others: Sequence[Any] = (), *, as_stored: bool = False
-    ) -> None:
+    def __init__(self, model: type[M], times: Times, collection: str, others: Sequence[Any] = ()) -> None:
         if not is_model(model) or is_root_model(model):
             raise InvalidRequest(
                 f"a model must be a pydantic model with fields, a dataclass or a Struct, not {model!r}"
@@ -54,8 +51,7 @@ class ModelMapping(Generic[M]):
         self.read_times: Times = "utc" if times == "exact" else times  # a time that was read from text has any zone
         self.shape = Shape(model)
         self.paths: dict[str, tuple[str, Shape]] = {}  # the cache of `Translation.path`
-        self.as_stored = as_stored
-        self.fields_of: Callable[[Any], list[Field]] = cache(self._fields_of) if others or as_stored else fields_in
+        self.fields_of: Callable[[Any], list[Field]] = cache(self._fields_of) if others else fields_in
         self.collection = collection
         self._others = others
 
@@ -76,10 +72,7 @@ class ModelMapping(Generic[M]):
 
     def _fields_of(self, kind: Any) -> list[Field]:
         """A name that another declared model stores is no old name."""
-        fields = fields_in(kind)
-        if self.as_stored:
-            return [one._replace(other_names=()) for one in fields]
-        taken = self.names_of_others.get(kind, ())
+        fields, taken = fields_in(kind), self.names_of_others.get(kind, ())
         return [one._replace(other_names=tuple(old for old in one.other_names if old not in taken)) for one in fields]
 
     def values(self, *, of_read: bool = False) -> Values:

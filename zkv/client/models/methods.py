@@ -54,14 +54,10 @@ _AS_SENT: Final = PythonTypes(CodecOptions(datetime_conversion=DatetimeConversio
 
 
 class Declaration(Generic[M]):
-    """What a program has declared about a collection. Its handles in all transactions share it.
-
-    The store sees the documents through `seen_form`, which is None with the option `as_stored`.
-    """
+    """What a program has declared about a collection. Its handles in all transactions share it."""
 
     mapping: ModelMapping[M]
     form: ModelForm[M]
-    seen_form: ModelForm[M] | None
     duplicates: TextDuplicates
     in_database: "Callable[[str], Declaration[M]]"  # returns it for the collection of a tenant's database
 
@@ -72,23 +68,20 @@ class Declaration(Generic[M]):
         model: type[M],
         indexes: Indexes,
         times: Times,
-        as_stored: bool,
         *,
         per_tenant: bool = False,
     ) -> None:
         if scope.types.has_options:
             what = "a typed collection takes no codec_options, because its model decides the types"
             raise InvalidRequest(what, advice="leave them out")
-        if not isinstance(as_stored, bool):
-            raise InvalidRequest(f"as_stored must be True or False, not {as_stored!r}")
         self.namespace = namespace
         self._others: list[DeclaredModel] = []
-        self._use(ModelMapping(model, times, str(namespace), as_stored=as_stored))
+        self._use(ModelMapping(model, times, str(namespace)))
         self.indexes = DeclaredIndexes(self.mapping, indexes)
         self.raw_types = PythonTypes(CodecOptions(uuid_representation=STANDARD, tz_aware=times != "naive"))
         self._models = CollectionModels() if scope.models is None else scope.models.of(namespace, per_tenant=per_tenant)
         self.declare_beside(self)
-        if scope.buffer is not None and not as_stored:
+        if scope.buffer is not None:
             scope.client_store().take_postponed(namespace, self.form)
 
     def declare_beside(self, other: "Declaration[Any]") -> None:
@@ -101,19 +94,18 @@ class Declaration(Generic[M]):
         if (others := [one for one in declared if one.model is not own.model]) != self._others:
             self._others = others
             models = [one.model for one in others]
-            self._use(ModelMapping(own.model, own.times, own.collection, models, as_stored=own.as_stored))
+            self._use(ModelMapping(own.model, own.times, own.collection, models))
 
     def _use(self, mapping: ModelMapping[M]) -> None:
         form = ModelForm(mapping, partial(_other_forms, mapping, self._others))
         self.mapping, self.form, self.duplicates = mapping, form, TextDuplicates(form)
-        self.seen_form = None if mapping.as_stored else form
         self.in_database = lru_cache(TENANTS_KEPT)(self._copy_for)
 
     def _copy_for(self, database: str) -> "Declaration[M]":
         own = copy(self)
         own.namespace, own.indexes = Namespace(database, self.namespace.collection), self.indexes.for_tenant()
         own.form = own.form.for_tenant()
-        own.seen_form, own.duplicates = own.seen_form and own.form, TextDuplicates(own.form)
+        own.duplicates = TextDuplicates(own.form)
         return own
 
 
@@ -126,12 +118,10 @@ def _other_forms(own: ModelMapping[Any], declared: Sequence[DeclaredModel]) -> l
     return forms
 
 
-def require_no_options(indexes: Indexes, times: Times, as_stored: bool) -> None:
+def require_no_options(indexes: Indexes, times: Times) -> None:
     """Raise InvalidRequest if a collection without a model got the options of a typed one."""
     if indexes or times != "exact":
         raise InvalidRequest("indexes and times need a model", advice="give one, or use create_index and codec_options")
-    if as_stored:
-        raise InvalidRequest("as_stored needs a model", advice="leave it out, because dicts are always seen as stored")
 
 
 class TypedAttributes(TakesMigrations[A], Generic[A, M]):
@@ -162,7 +152,7 @@ class TypedAttributes(TakesMigrations[A], Generic[A, M]):
         return (
             None
             if stored is None
-            else self._scope.outer_store().id_read(self._declared.namespace, stored, self._declared.seen_form)
+            else self._scope.outer_store().id_read(self._declared.namespace, stored, self._declared.form)
         )
 
     def _found(self, content: bytes) -> M:
@@ -174,7 +164,7 @@ class ModelMethods(Generic[M]):
 
     def __init__(self, scope: Scope[Any], declared: Declaration[M]) -> None:
         self._scope, self._store = scope, scope.store()
-        self._namespace, self._mapping, self._form = declared.namespace, declared.mapping, declared.seen_form
+        self._namespace, self._mapping, self._form = declared.namespace, declared.mapping, declared.form
         self._duplicates = declared.duplicates
         self._upkeep = IndexUpkeep(scope, self._store, declared.namespace, declared.indexes, self._form)
 
@@ -345,13 +335,13 @@ class ModelMethods(Generic[M]):
     def _plain(self, *, has_hint: bool = False) -> Steps[CollectionMethods]:
         """Return the methods for a read or delete."""
         form, steps = self._form, self._upkeep.before_read(has_hint)
-        yield from self._after_postponed(form, steps) if form and form.postponed else steps
+        yield from self._after_postponed(form, steps) if form.postponed else steps
         return CollectionMethods(self._store.in_form(form), self._namespace, _AS_SENT)
 
     def _write(self, write: Callable[[CollectionMethods], Steps[T]], *, inserted: int = 0) -> Steps[T]:
         """Run a write of documents. `inserted` is the number of those of an insert, which are valid models."""
         store, without_text = self._scope.outer_store(), frozenset[str]()
-        cached = store.cached(self._namespace) if self._form else None
+        cached = store.cached(self._namespace)
         if cached is not None and not cached.is_in_one_shard and inserted < BULK_DOCUMENTS:
             search = self._duplicates.paths_without_text(store, cached)
             without_text = yield from search if self._scope.buffer is None else outside_transaction(search)
@@ -360,18 +350,17 @@ class ModelMethods(Generic[M]):
             self._upkeep.check(collection, before, after)
             if not inserted:
                 self._mapping.check_update(before, after)
-            return self._duplicates.searches(collection, before, after, without_text) if self._form else []
+            return self._duplicates.searches(collection, before, after, without_text)
 
         def write_to(target: DocumentStore) -> "Steps[T]":
-            steps = write(CollectionMethods(target.checking(check, self._form), self._namespace, _AS_SENT))
+            checked = target.checking(check, self._form, self._upkeep.counting_nulls)
+            steps = write(CollectionMethods(checked, self._namespace, _AS_SENT))
             return self._after_guard_indexes(steps) if target is self._store else steps  # else it creates them
 
         return (yield from self._upkeep.write(write_to, inserted))
 
     def _after_guard_indexes(self, steps: Steps[T]) -> Steps[T]:
-        if (form := self._form) is None:
-            return steps
-        collection = self._scope.client_store().cached(self._namespace)
+        form, collection = self._form, self._scope.client_store().cached(self._namespace)
         if collection is not None and collection is not form.guarded:
             form.guarded = collection
             postpone_usual(form, collection)

@@ -45,7 +45,7 @@ def translated(mapping: ModelMapping[Any], pipeline: Sequence[Spec], shape: Shap
             spec, shape = _stage(mapping, name, given, shape)
         except Refused as error:
             raise Refused(f"stage {number}, {name}: {error}", error.advice) from None
-        if name == "$match" and not mapping.as_stored and _may_move(stages) and has_any(spec, OF_STORED):
+        if name == "$match" and _may_move(stages) and has_any(spec, OF_STORED):
             stages.append(_BARRIER)
         stages.append({name: spec})
     return Term(stages, shape)

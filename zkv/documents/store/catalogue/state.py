@@ -73,7 +73,7 @@ class StoreState(NamedTuple):
     given_disk: Disk | None = None  # in place of that of the environment
     allows_disk: bool = True
     fills_timestamps: bool = True  # an insert or a replacement stores the time in place of Timestamp(0, 0)
-    counts_nulls: bool = False  # a second null is a duplicate, even if another model's field is optional
+    counting_nulls: frozenset[str] = frozenset()  # see `DocumentStore.checking`
     form: Form | None = None  # in which filters, sorts and updates see the documents
     database_of: Callable[[str], str] | None = None  # see `DocumentStore.joining`
 

@@ -21,7 +21,10 @@ from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.absent_indexes import mark_absent
 from zkv.documents.store.index_builds.builds import add_to_empty, try_build
 from zkv.documents.store.indexes.declared import (
+    NULLS_DISTINCT,
     RETIRED,
+    can_become,
+    counts_nulls,
     fingerprint,
     is_enforced,
     is_same,
@@ -47,7 +50,9 @@ _BUILD_PAUSE_MS: Final = 10_000
 def definitions(collection: Collection, specs: Specs) -> list[Index]:
     """Return the indexes that the specifications mean in this collection, existing or not. Raises DocumentError."""
     named = collection.ready_indexes
-    return new_indexes(collection._replace(indexes=tuple(one for one in collection.indexes if one not in named)), specs)
+    stored = [{name: value for name, value in spec.items() if name != NULLS_DISTINCT} for spec in specs]
+    others = tuple(one for one in collection.indexes if one not in named)
+    return new_indexes(collection._replace(indexes=others), stored)
 
 
 def records_of(collection: Collection) -> Steps[dict[bytes, bytes]]:
@@ -98,6 +103,8 @@ class Declarations:
             found = [_compared(index, collection, known.recorded) for index in definitions(collection, self._specs)]
             if self._is_strict:
                 found = [_strictly(one, collection, known.retired) for one in found]
+            counting = {spec["name"] for spec in self._specs if counts_nulls(spec)}
+            found = [_counting_nulls(one, collection) if one.definition.name in counting else one for one in found]
             known.compared[self._key] = collection, records, found
         return found
 
@@ -252,6 +259,15 @@ def _compared(index: Index, collection: Collection, recorded: set[bytes]) -> Dec
     if is_related(index, collection.ready_indexes):
         return Declared(index, key, Status.DIFFERENT, blocks=not is_enforced(index, collection))
     return Declared(index, key, Status.MISSING, blocks=True)
+
+
+def _counting_nulls(declared: Declared, collection: Collection) -> Declared:
+    """Return the status of an index with `nulls_distinct=False`. It blocks if the index in its place is weaker."""
+    if declared.status in (Status.MISSING, Status.REMOVED):
+        return declared
+    if any(can_become(one, declared.definition) for one in collection.ready_indexes):
+        return declared
+    return declared._replace(status=Status.DIFFERENT, blocks=True)
 
 
 def _strictly(declared: Declared, collection: Collection, retired: set[bytes]) -> Declared:

@@ -22,6 +22,7 @@ from zkv.documents.store.indexes.declared import (
     REPLACEMENT,
     RETIRED,
     can_become,
+    counts_nulls,
     is_same,
     is_same_declaration,
     optional_key,
@@ -57,12 +58,15 @@ class IndexMigration:
         """Compare the declared indexes with the existing ones. This writes nothing."""
         collection, wanted = yield from self._read()
         found = IndexDifferences([], [], [index.name for index in _undeclared(collection, wanted)])
+        counting = {spec["name"] for spec in self._specs if counts_nulls(spec)}
         for index in wanted:
             rivals = [one for one in collection.ready_indexes if _competes(one, [index])]
             if not rivals:
                 found.missing.append(index.name)
             elif not all(is_same(index, one) for one in rivals):
                 found.changed.append(index.name)
+            elif index.name in counting and (yield from without_optional_nulls(collection, index)) != index:
+                found.changed.append(index.name)  # its entries stay, but it stops allowing a second null
         return found
 
     def duplicate_finders(self) -> Steps[list[DuplicateFinder]]:
@@ -162,11 +166,12 @@ class IndexMigration:
 def _wanted(collection: Collection, specs: Specs) -> list[Index]:
     """Return one index for all declarations that compete. Raises DocumentError if none of them serves the others."""
     declared = [index for spec in specs for index in definitions(collection, [spec])]
+    counting = [index for spec in specs if counts_nulls(spec) for index in definitions(collection, [spec])]
     wanted: dict[str, Index] = {}
     for index in declared:
         rivals = [one for one in declared if is_related(one, [index])]
         chosen = next((one for one in rivals if all(_serves(one, other) for other in rivals)), None)
-        if chosen is None:
+        if chosen is None or (index in counting and not can_become(chosen, index)):
             what = f"the models of {collection.namespace} declare the index {index.name} in different ways"
             raise DocumentError(f"{what}; give it the same name and options in all", Code.IndexOptionsConflict)
         wanted[chosen.name] = chosen

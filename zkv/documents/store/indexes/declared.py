@@ -11,6 +11,7 @@ from zkv.documents.values import encode_key
 
 REPLACEMENT: Final = ".replacement-"  # between the final name and the number, in a temporary name
 RETIRED: Final = b"retired"  # the value of a record after a migration has dropped or replaced its index
+NULLS_DISTINCT: Final = "nulls_distinct"  # an option of a declaration, which is no part of the stored index
 FINGERPRINT_BYTES: Final = 16
 _NEUTRAL: Final = {"expireAfterSeconds": None, "hidden": False}  # the options that do not change the entries
 
@@ -46,6 +47,11 @@ def optional_fingerprint(index: Index, path: str) -> bytes:
 def optional_paths(index: Index) -> list[str]:
     """The fields whose nulls the index leaves out."""
     return [path for path, condition in (index.partial_filter or {}).items() if condition == NOT_NULL]
+
+
+def counts_nulls(spec: Mapping[str, Any]) -> bool:
+    """Whether a declared specification accepts no index in its place that leaves out null or a missing field."""
+    return spec.get(NULLS_DISTINCT) is False
 
 
 def required_paths(index: Index) -> list[str]:

@@ -29,9 +29,9 @@ def null_paths(outcome: object) -> set[str]:
 
 def check_nulls(state: StoreState, collection: Collection, outcomes: Iterable[object]) -> Steps[None]:
     """Raise SecondNull if one of these outcomes refuses a null that a model allows. They must not be committed yet."""
-    nulls = {path for outcome in outcomes for path in null_paths(outcome) if not state.counts_nulls}
+    nulls = {path for outcome in outcomes for path in null_paths(outcome)}
     for index in collection.indexes if nulls else ():
-        if refused := nulls.intersection(required_paths(index)):
+        if index.name not in state.counting_nulls and (refused := nulls.intersection(required_paths(index))):
             wanted = yield from without_optional_nulls(collection, index)
             if refused.intersection(optional_paths(wanted)):
                 raise SecondNull(wanted)

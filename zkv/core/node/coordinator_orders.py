@@ -7,7 +7,6 @@ from zkv.core.node.registration import CoordinatorSession
 from zkv.core.node.repair.last_resort import LastResort
 from zkv.core.node.shard_closer import ShardCloser
 from zkv.core.node.split_proposer import SplitProposer
-from zkv.core.node.transactions.transaction_resolver import TransactionResolver
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import ReplicaRemoved
 from zkv.core.raft.membership import find
@@ -23,7 +22,6 @@ class CoordinatorOrders:
         self,
         host: MultiRaft[ShardStateMachine],
         registration: CoordinatorSession,
-        transactions: TransactionResolver,
         *,
         merges: MergeDriver,
         splits: SplitProposer,

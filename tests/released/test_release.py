@@ -40,7 +40,7 @@ ARCHIVES = {
     9: "format9-5b7480b1.tar.xz",
 }
 # This release removes these on purpose. The changelog names the last word of each.
-REMOVED: list[str] = ["zkv tune --spread"]
+REMOVED = ["App.collection: argument as_stored", "AsyncApp.collection: argument as_stored", "zkv tune --spread"]
 
 pytestmark = pytest.mark.cluster
 

@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 PROGRAM = """
 import dataclasses, os, sys
 import pytest, zkv
-from zkv.client.documents.blocking import run
+from zkv.client.runners import run
 
 @dataclasses.dataclass
 class User:

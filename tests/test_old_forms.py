@@ -3,8 +3,19 @@
 import re
 from pathlib import Path
 
+import zkv
+
 ROOT = Path(__file__).parents[1]
 TABLE_PAGE = ROOT / "docs/internals/storage.md"
+RELEASE = re.compile(r"(?<![\d.])0\.[1-9]\d*\.\d+(?!\.?\d)")
+# The texts of the source that may have such a number.
+EXCEPTIONS = (
+    f'__version__ = "{zkv.__version__}"',
+    "rocksdict 0.3.29",
+    "lua-cmsgpack 0.4.0",
+    '"it needs a gateway of zkv 0.7.0"',  # old index rows have this text
+    "only a client of release 0.3.0 or later",  # clients recognize a refusal by this text
+)
 
 
 def old_forms() -> list[list[str]]:
@@ -30,3 +41,12 @@ def test_the_archives_and_tests_of_old_forms_exist() -> None:
     archives = {path.name.partition("-")[0] for path in (ROOT / "tests/released").glob("format*.tar.xz")}
     assert named & archives
     assert sorted(name for name in named - archives if not (ROOT / "tests" / name).is_file()) == []
+
+
+def test_the_source_names_no_release() -> None:
+    paths = sorted(path for suffix in ("py", "lua") for path in (ROOT / "zkv").rglob(f"*.{suffix}"))
+    lines = [(path.name, line) for path in paths for line in path.read_text().splitlines() if "0." in line]
+    excepted = re.compile("|".join(map(re.escape, EXCEPTIONS)))
+    named = [f"{name}: {line.strip()}" for name, line in lines if RELEASE.search(excepted.sub("", line))]
+    assert named == [], "describe the format, and name the release in the table of old forms"
+    assert [text for text in EXCEPTIONS if not any(text in line for _, line in lines)] == [], "remove the entry"

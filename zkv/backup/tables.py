@@ -23,7 +23,7 @@ from zkv.errors import TableExists, Unavailable
 
 _VERSIONS_PER_S = 100_000  # more than one shard gives
 _POLL_S = 0.1
-_SHARDS_MAX = 4_096  # of a table in a backup; the format allows no more
+_SHARDS_MAX = 4_096  # a backup records at most this many shards of a table
 
 
 def archived_table(info: TableInfo, pins: Sequence[ShardPin]) -> ArchivedTable:

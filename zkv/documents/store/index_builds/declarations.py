@@ -5,8 +5,7 @@ was once ready. If an index has a record and is absent, it was dropped or replac
 as before a bulk load, deletes their records, so the next write builds them again. For the same reason, a client ignores
 the record of an index that it has dropped itself.
 
-Each record is a row in the first bucket, which backups, renames and drops treat like the collection's other rows. It is
-not in the index row, because clients of release 0.6.0 rewrite that without the fields that they do not know.
+Each record is a row in the first bucket, which backups, renames and drops treat like the collection's other rows.
 """
 
 from collections.abc import Mapping, Sequence
@@ -206,7 +205,7 @@ class Declarations:
             self._failed_by_nulls.add(index.name)
 
     def _has_two_nulls(self, collection: Collection, index: Index) -> Steps[bool]:
-        """Look before the build. On a new field, even one that fails soon would refuse writes of release 0.6.0."""
+        """Whether two documents lack the value. Asking first avoids a build that must fail."""
         if index.name in self._failed_by_nulls:
             return True
         filter = {**(index.partial_filter or {}), **dict.fromkeys(optional_paths(index))}

@@ -20,7 +20,7 @@ from zkv.documents.store.index_builds.declarations import Declarations
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import TABLE
-from zkv.documents.store.reading.unchecked_requests import outside_transaction
+from zkv.documents.store.reading.unchecked_requests import without_checks
 from zkv.errors import AccessDeniedError, CodecError, OutOfDiskSpace, QuotaExceeded, ZkvError
 
 T = TypeVar("T")
@@ -138,7 +138,7 @@ class IndexUpkeep:
         if not is_created and not self._creates_tenant():
             if not self._buffer.may_assume or self._client_store.cached(self._namespace) is not None:
                 return False
-            if (yield from outside_transaction(self._first_write.find())) is not None:
+            if (yield from without_checks(self._first_write.find())) is not None:
                 return False
         if creates and (is_created or not (yield from self._first_write.create_in(self._store))):
             yield from self._build_inside()
@@ -233,7 +233,7 @@ class IndexUpkeep:
         return collection
 
     def _outside(self, steps: Steps[T]) -> Steps[T]:
-        return outside_transaction(steps) if self._is_in_transaction else steps
+        return without_checks(steps) if self._is_in_transaction else steps
 
     def _warn(self, collection: Collection, *, with_ttl: bool = True) -> Steps[None]:
         for one in (yield from self._outside(self._declarations.new_differences(collection, with_ttl=with_ttl))):

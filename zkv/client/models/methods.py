@@ -42,7 +42,7 @@ from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.reading.id_cursor import IdRead
 from zkv.documents.store.reading.paging import Page
-from zkv.documents.store.reading.unchecked_requests import outside_transaction
+from zkv.documents.store.reading.unchecked_requests import without_checks
 from zkv.errors import InvalidRequest
 
 A = TypeVar("A", bound=Callable[..., Any])  # the `ask` of a client
@@ -344,7 +344,7 @@ class ModelMethods(Generic[M]):
         cached = store.cached(self._namespace)
         if cached is not None and not cached.is_in_one_shard and inserted < BULK_DOCUMENTS:
             search = self._duplicates.paths_without_text(store, cached)
-            without_text = yield from search if self._scope.buffer is None else outside_transaction(search)
+            without_text = yield from search if self._scope.buffer is None else without_checks(search)
 
         def check(collection: Collection, before: Document | None, after: Document) -> list[TextSearch]:
             self._upkeep.check(collection, before, after)
@@ -372,7 +372,7 @@ class ModelMethods(Generic[M]):
         if buffer is None:
             yield from store.build_postponed(self._namespace, form)
         elif not any(join(buffer, store).depends_on(id) for id, _ in list(form.postponed)):
-            yield from outside_transaction(store.build_postponed(self._namespace, form))
+            yield from without_checks(store.build_postponed(self._namespace, form))
             self._store.forget(self._namespace)
         return (yield from steps)
 

@@ -13,7 +13,7 @@ from zkv.documents.store.index_builds.declarations import has_documents
 from zkv.documents.store.index_builds.migration import IndexMigration
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.unchecked_requests import outside_transaction
+from zkv.documents.store.reading.unchecked_requests import without_checks
 
 _MANY_DOCUMENTS: Final = 100  # a transaction does not index so many as a part of its own commit
 
@@ -41,9 +41,9 @@ def allow_nulls_in_transaction(
     client = client._replace(catalogue=client.catalogue.acting_for(state.catalogue.authority))
     is_large = False
     if not state.has_named(collection.namespace):  # otherwise even its tenant may exist only in the transaction
-        is_large = yield from outside_transaction(has_documents(client, collection, {}, _MANY_DOCUMENTS))
+        is_large = yield from without_checks(has_documents(client, collection, {}, _MANY_DOCUMENTS))
     if is_large or not all(one.is_ready for one in collection.indexes):
-        yield from outside_transaction(allow_nulls(client, collection, index))
+        yield from without_checks(allow_nulls(client, collection, index))
         raise IndexReplaced(f"the index {index.name} was replaced to allow many nulls")
     yield from allow_nulls(state, collection, index)
 

@@ -22,7 +22,7 @@ class Probing(Request[Any]):
         self.request = request
 
 
-def outside_transaction(steps: Steps[T]) -> Steps[T]:
+def without_checks(steps: Steps[T]) -> Steps[T]:
     """Run steps of the client's own store amid an operation of a transaction, which neither checks nor buffers them."""
     return with_requests(steps, Probing)
 

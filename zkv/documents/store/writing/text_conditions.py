@@ -22,7 +22,7 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.keys import SLASH, STAMP, key_group_of
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.unchecked_requests import outside_transaction
+from zkv.documents.store.reading.unchecked_requests import without_checks
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
 from zkv.documents.store.sources.text_searches import Found, run_searches
 from zkv.documents.store.writing.row_operations import Change
@@ -88,7 +88,7 @@ def _passes_unchecked(state: StoreState, collection: Collection, searches: Seque
     if collection.text_readers or any(one.can_move or one.keeps_text for one in searches):
         return False
     try:
-        found = yield from outside_transaction(run_searches(collection, searches, state.run_all))
+        found = yield from without_checks(run_searches(collection, searches, state.run_all))
     except (ChangedCollection, NoSuchTable):  # the transaction can have created or changed the collection
         return False
     _note_text(state, collection, found)

@@ -228,6 +228,8 @@ def _bind(socket: zmq.Socket[bytes], address: str) -> None:
     _set_keepalive(socket, *KEEPALIVE_S)
     # TCP sends no keepalive probe while data is unacknowledged, as a broadcast to a vanished subscriber always is.
     socket.setsockopt(zmq.TCP_MAXRT, _UNACKNOWLEDGED_MS_MAX)
+    # Without a domain, libzmq reads any other bytes than a greeting as ZMTP 1.0, even the HTTP POST of a web page.
+    socket.setsockopt(zmq.ZAP_DOMAIN, ZAP_DOMAIN)
     keys = _keys.get(socket.context)
     listening = address
     try:
@@ -277,7 +279,6 @@ def _require_keys(socket: zmq.Socket[bytes], keys: Keys) -> None:
     """Make the socket refuse every connection that AccessControl has not accepted, even if none is running."""
     socket.setsockopt(zmq.CURVE_SERVER, 1)
     socket.setsockopt(zmq.CURVE_SECRETKEY, keys.secret.encode())
-    socket.setsockopt(zmq.ZAP_DOMAIN, ZAP_DOMAIN)
     socket.setsockopt(zmq.ZAP_ENFORCE_DOMAIN, 1)
 
 

@@ -86,6 +86,7 @@ def _next_writes(socket: Socket, rows: dict[bytes, bytes]) -> list[tuple[bytes, 
 def _serve(setup: _Setup, log: int) -> None:
     rows = {key_of(number): b"v" * setup.value_bytes for number in range(setup.keys)}
     socket, followers, at = _socket(zmq.ROUTER), connected(*setup.followers), 0
+    socket.setsockopt(zmq.ZAP_DOMAIN, b"bench")  # so that libzmq accepts only ZMTP 3
     answer(f"127.0.0.1:{socket.bind_to_random_port('tcp://127.0.0.1')}")
     for batch in count():
         writes = _next_writes(socket, rows)

@@ -2,10 +2,12 @@
 
 import asyncio
 import multiprocessing
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
 from contextvars import Context, copy_context
+from functools import partial
 
 import pytest
 
@@ -13,6 +15,7 @@ import zkv
 from zkv.client.documents import blocking  # noqa: F401  it says how callers compare their tenants
 from zkv.client.tenants import context
 from zkv.client.tenants.context import current_tenant
+from zkv.core.apps.tenants.tenant import Tenant
 from zkv.documents.callers import have_same_variables
 
 app = zkv.App("billing")
@@ -82,20 +85,55 @@ def test_threads_share_a_block_but_inherit_none():
         assert pool.submit(copy_context().run, seen).result() == "b"
 
 
-def test_a_task_keeps_the_tenant_of_its_creation():
+def test_a_task_has_the_tenant_of_its_creation_while_that_block_is_open():
     async def nested():
         with app.tenant("c"):
             inner = await seen_later()
-        return inner + await asyncio.to_thread(seen)
+        return inner, await asyncio.to_thread(seen)
 
     async def main():
-        tasks = []
-        for name in "ab":
-            with app.tenant(name):
-                tasks.append(asyncio.create_task(nested()))
-        return await asyncio.gather(*tasks, seen_later())
+        with app.tenant("a"):
+            with app.tenant("b"):
+                late = asyncio.create_task(nested())
+                await asyncio.sleep(0)
+            return await asyncio.gather(late, nested(), seen_later())
 
-    assert asyncio.run(main()) == ["ca", "cb", None]
+    assert asyncio.run(main()) == [("c", None), ("c", "a"), "a"]
+
+
+def test_the_error_after_a_block_says_what_to_write():
+    with app.tenant("a"):
+        task = copy_context()
+    with pytest.raises(zkv.InvalidRequest, match=r"has ended.*open `with app.tenant\(name\):` in the task"):
+        task.run(current_tenant, "billing", "the test")
+
+
+def test_a_resumed_block_holds_in_its_steps_and_their_tasks_until_its_end():
+    block, inner = context.Resumed("billing", Tenant("billing", "a")), app.tenant("b")
+    with block:
+        task = copy_context()
+        inner.__enter__()
+    assert (seen(), task.run(seen)) == (None, "a")
+    with app.tenant("c"), block:
+        assert seen() == "b"
+        inner.__exit__(None)
+        assert seen() == "a"
+    block.end()
+    assert task.run(seen) is None
+
+
+def test_a_thread_that_copies_the_context_of_its_creator_gets_no_block(monkeypatch):
+    start = threading.Thread.start
+
+    def start_with_copy(thread):  # as Python does with the flag thread_inherit_context
+        thread.run = partial(copy_context().run, thread.run)
+        start(thread)
+
+    if not getattr(sys.flags, "thread_inherit_context", False):
+        monkeypatch.setattr(threading.Thread, "start", context._without_blocks(start_with_copy))
+    with app.tenant("a"), ThreadPoolExecutor(1) as pool:
+        assert pool.submit(lambda: asyncio.run(seen_later())).result() is None
+        assert pool.submit(copy_context().run, seen).result() == "a"
 
 
 def test_a_chain_of_tasks_collects_no_blocks():
@@ -106,7 +144,7 @@ def test_a_chain_of_tasks_collects_no_blocks():
     task = Context()
     for name in range(100):
         task = task.run(next_task, name)
-    assert (task.run(seen), len(task[context.ENTRIES])) == ("99", 2)
+    assert (task.run(seen), len(task[context.ENTRIES])) == (None, 2)
 
 
 def test_a_pool_cannot_enter_a_block_for_its_caller():
@@ -247,8 +285,7 @@ def test_a_generator_that_runs_a_loop_leaves_its_tasks_their_tenants():
 
     loop = asyncio.new_event_loop()
     with app.tenant("b"):
-        task = loop.create_task(seen_later())
-    assert list(drive(loop, task)) == ["b"]
+        assert list(drive(loop, loop.create_task(seen_later()))) == ["b"]
     loop.close()
 
 
@@ -261,8 +298,13 @@ def test_a_forked_process_inherits_no_tenant():
 
 def test_callers_have_the_same_variables_only_in_one_tenant():
     def variables(name):
-        with app.tenant(name):
-            return copy_context()
+        caller = Context()
+        caller.run(app.tenant(name).__enter__)
+        return caller
 
+    with app.tenant("a"):
+        ended = copy_context()
+    with app.tenant("a"):
+        assert not have_same_variables(ended, copy_context())
     assert have_same_variables(variables("a"), variables("a"))
     assert not have_same_variables(variables("a"), variables("b"))

@@ -71,3 +71,35 @@ def test_a_late_transaction_keeps_the_tenants_of_its_call(app: zkv.App) -> None:
         await app.aio.client.close()
 
     asyncio.run(main())
+
+
+def test_calls_that_run_as_tasks_keep_their_tenant_after_the_block(app: zkv.App) -> None:
+    aio, has_ended = app.aio, asyncio.Event()
+    notes, begun = aio.collection("notes", per_tenant=True), asyncio.Barrier(3)
+
+    async def after_the_block() -> None:
+        await begun.wait()
+        await has_ended.wait()
+
+    async def write(txn: zkv.AsyncTransaction) -> None:
+        if not has_ended.is_set():
+            await after_the_block()
+        await notes.within(txn).insert_one({"by": "transact"})
+
+    @aio.memoize(ttl_s=60, per_tenant=True, name="cached")
+    async def cached() -> None:
+        await after_the_block()
+        await notes.insert_one({"by": "memoize"})
+
+    async def main() -> None:
+        with app.tenant("a"):
+            calls = aio.transact(write, timeout_s=30), cached(), notes.insert_one({"by": "insert"})
+            tasks = asyncio.gather(*calls)
+            await begun.wait()
+        has_ended.set()
+        await tasks
+        with app.tenant("a"):
+            assert sorted(await notes.distinct("by")) == ["insert", "memoize", "transact"]
+        await aio.client.close()
+
+    asyncio.run(main())

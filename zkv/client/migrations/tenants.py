@@ -11,7 +11,7 @@ from typing import Any, Final, TypeVar
 from zkv.client.migrations.collections import CollectionRun
 from zkv.client.migrations.declarations import DeclaredCollection
 from zkv.client.migrations.report import TENANTS, MigrationFinding, MigrationReport, Progress, add_all, add_tenant
-from zkv.client.tenants.context import Using
+from zkv.client.tenants.context import Resumed
 from zkv.core.apps.memoize.deletion import drop_results_of_tenant
 from zkv.core.apps.tenants import directory
 from zkv.core.apps.tenants.tenant import KnownTenants, Tenant
@@ -214,13 +214,16 @@ def _drop_results(tenant: Tenant) -> Steps[ZkvError | None]:
 
 def inside(app: str, tenant: Tenant | None, steps: Steps[T]) -> Steps[T]:
     """Run the steps, and so the program's functions that they call, in this tenant or in none."""
-    block = Using(app, tenant)
+    block = Resumed(app, tenant)
 
     def resume(send: Callable[[Any], Request[Any]], answer: object) -> Request[Any]:
         with block:
             return send(answer)
 
-    return steps_through(resume, steps)
+    try:
+        return (yield from steps_through(resume, steps))
+    finally:
+        block.end()
 
 
 def _without_pauses(steps: Steps[T]) -> Steps[T]:

@@ -1,6 +1,7 @@
 """The tenant of the running code. Each part that is `per_tenant` gets it from `current_tenant`.
 
-A context variable has the open blocks, so a task keeps those in which it was created, and a new thread has none.
+A context variable has the open blocks, so a task has those in which it was created, and a new thread has none.
+A block holds until its exit. Code whose innermost block has ended has no tenant, and never that of an outer block.
 
 A generator shares that variable with its consumer. So a block in a generator counts only while the generator's frame is
 on the stack, whichever thread or task resumes it. A task that was created while such a block was open may belong to the
@@ -34,7 +35,7 @@ ENTRIES: Final = ContextVar[tuple["_Entry", ...]]("zkv.tenants", default=())  # 
 _probe: Final = ContextVar[object]("zkv.tenants.probe")
 _of_generators: Final[dict[FrameType, tuple["_Entry", ...]]] = {}  # their open blocks
 _ALL_APPS: Final = ""
-_THREADS_INHERIT: Final = bool(getattr(sys.flags, "thread_inherit_context", False))  # as in free-threaded Python
+_HAS_ENDED: Final = ": the block in which this task or thread began has ended"
 _NO_BLOCK: Final = nullcontext()
 
 
@@ -68,13 +69,24 @@ def current_tenant(app: str, part: str) -> Tenant:
     found = _resolve(app)
     if isinstance(found, Tenant):
         return found
-    raise no_tenant(app, part, found)
+    raise no_tenant(app, part)
 
 
-def no_tenant(app: str, part: str, reason: str = "") -> InvalidRequest:
+def no_tenant(app: str, part: str) -> InvalidRequest:
     """The error for the use of a `part` without a tenant."""
-    what = f"{part} of app {app} is per_tenant, but no tenant is set{reason}"
-    return InvalidRequest(what, advice="use it inside `with app.tenant(name):`, in the same thread or task")
+    reason, advice = why_no_tenant(app), "use it inside `with app.tenant(name):`, in the same thread or task"
+    if reason == _HAS_ENDED:
+        advice = (
+            "await the task inside the block, or open `with app.tenant(name):` in the task;"
+            " zkv.ASGITenants covers the streams and background tasks of a request"
+        )
+    return InvalidRequest(f"{part} of app {app} is per_tenant, but no tenant is set{reason}", advice=advice)
+
+
+def why_no_tenant(app: str) -> str:
+    """Return what an error adds if a block may have been meant for the running code but does not cover it, else ""."""
+    found = _resolve(app)
+    return found if isinstance(found, str) else ""
 
 
 def tenant_if_set(app: str) -> Tenant | None:
@@ -105,7 +117,8 @@ def in_tenants_of_call(method: F) -> F:
     @wraps(method)
     async def run(of_call: set[Tenant], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         with ExitStack() as blocks:
-            if _all_current() != of_call:
+            # The block of another task could end while the method runs.
+            if _all_current() != of_call or not all(map(_Entry.began_here, ENTRIES.get())):
                 blocks.enter_context(only(None))
                 for tenant in of_call:
                     blocks.enter_context(Using(tenant.app, tenant))
@@ -132,7 +145,7 @@ class _Entry:
     the blocks of the generators that were running when this block began. This block takes precedence over them.
     """
 
-    __slots__ = ("_token", "app", "generator", "has_ended", "inside", "is_stranded", "process", "tenant")
+    __slots__ = ("_token", "app", "generator", "has_ended", "inside", "process", "tenant")
 
     def __init__(self, app: str, tenant: Tenant | None, generator: FrameType | None) -> None:
         self.app = app
@@ -141,7 +154,6 @@ class _Entry:
         self.inside = _running()
         self.process = guards.current_process()
         self.has_ended = False
-        self.is_stranded = False  # it has ended in another context, which could not take it out of its own
         self._token = _probe.set(None)
 
     def began_here(self) -> bool:
@@ -186,20 +198,7 @@ def _tenant_of(entry: _Entry | None, app: str, suspended: Sequence[_Entry]) -> T
         return ""
     if entry.process.is_forked_child:
         return ": a forked process does not inherit it"
-    if _THREADS_INHERIT and entry.generator is None and _is_context_of_thread() and not entry.began_here():
-        return ": a thread does not inherit it"
-    if entry.is_stranded:
-        return ": its block has ended in another thread or task"
-    return tenant
-
-
-def _is_context_of_thread() -> bool:
-    """Whether the code runs in the context with which its thread began. In a pool, that is of the first caller."""
-    token = _probe.set(mark := object())
-    found = getattr(threading.current_thread(), "_context", None) or {}
-    is_own = found.get(_probe) is mark
-    _probe.reset(token)
-    return is_own
+    return _HAS_ENDED if entry.has_ended else tenant
 
 
 def _database(entry: _Entry) -> str | None:
@@ -208,7 +207,7 @@ def _database(entry: _Entry) -> str | None:
 
 def tenants_in(entries: Sequence[_Entry]) -> object:
     """Return what a value of ENTRIES means for the code that runs with it. Equal blocks of two callers agree in it."""
-    return [(one.app, _database(one), one.generator) for one in entries]
+    return [(one.app, _database(one), one.generator, one.has_ended) for one in entries]
 
 
 class Using:
@@ -246,7 +245,6 @@ class Using:
             return
         stranded = list(self._open)  # which of them was meant is unknown
         for entry in stranded:
-            entry.is_stranded = True
             self._end(entry)
         if stranded and kind is None:
             what = "`with app.tenant(...)` has ended in another thread or task than the one in which it began"
@@ -264,16 +262,40 @@ class Using:
 def _remaining() -> tuple[_Entry, ...]:
     """Return the entries without the ended ones of this context.
 
-    A task keeps an inherited one, unless a later one hides it for good. So a chain of tasks collects none.
+    An ended one that a task has inherited stays, and replaces the earlier ones. So a chain of tasks collects none.
     """
     kept: list[_Entry] = []
     for entry in ENTRIES.get():
         if entry.has_ended and entry.began_here():
             continue
         if entry.has_ended and entry.generator is None:
-            kept = [one for one in kept if not (one.has_ended and one.app == entry.app)]
+            kept = [one for one in kept if one.app != entry.app]
         kept.append(entry)
     return tuple(kept)
+
+
+class Resumed:
+    """One block for code that runs in steps, such as a streamed response. Each `with` runs a step, until `end`.
+
+    Between the steps, the caller has neither this block nor those that a step has left open.
+    """
+
+    def __init__(self, app: str, tenant: Tenant | None) -> None:
+        self._entry = _Entry(app, tenant, None)
+        self._own: tuple[_Entry, ...] = (self._entry,)
+        self._outer: tuple[_Entry, ...] = ()
+
+    def __enter__(self) -> None:
+        self._outer = ENTRIES.get()
+        ENTRIES.set((*self._outer, *self._own))
+
+    def __exit__(self, *_: object) -> None:
+        self._own = tuple(one for one in ENTRIES.get() if one not in self._outer)
+        ENTRIES.set(self._outer)
+
+    def end(self) -> None:
+        """End the block, also for the tasks that began in it."""
+        self._entry.has_ended = True
 
 
 class TenantBlock(Using):
@@ -285,3 +307,25 @@ class TenantBlock(Using):
 
     def _tenant_for_entry(self) -> Tenant | None:
         return None if self._name is None else Tenant(self._app, self._name)
+
+
+def _without_blocks(start: Callable[[threading.Thread], None]) -> Callable[[threading.Thread], None]:
+    """Wrap `Thread.start` of a Python whose threads begin with a copy of their creator's context.
+
+    A pool's thread would keep the blocks of its first caller. Later, nothing tells a copy of that thread's context, as
+    `asyncio.run` makes, from one that the caller has passed on purpose, as `asyncio.to_thread` does.
+    """
+
+    @wraps(start)
+    def start_without_blocks(thread: threading.Thread) -> None:
+        token = ENTRIES.set(())
+        try:
+            start(thread)
+        finally:
+            ENTRIES.reset(token)
+
+    return start_without_blocks
+
+
+if getattr(sys.flags, "thread_inherit_context", False):  # as in free-threaded Python
+    threading.Thread.start = _without_blocks(threading.Thread.start)  # type: ignore[method-assign,assignment]

@@ -34,7 +34,16 @@ FAULTS = (
         (Edit("zkv/core/shard/transactions/locks.py", "puts_of(operation), own", "puts_of(operation)[:1], own"),),
         tests=("tests/core/node/test_restored_blocks.py",),
         seeds=0,
-        why="the simulated restore meets no locks, caches or older nodes",
+        why="the simulated restore meets no locks or caches",
+    ),
+    Mutant(
+        "invalid block enters the log",
+        "16, 94",
+        "replicas get a block that they cannot apply",
+        (Edit("zkv/core/shard/block_puts.py", "is_alone and _is_valid(one, own, partition, user)", "is_alone"),),
+        tests=("tests/core/node/test_restored_blocks.py",),
+        seeds=0,
+        why="the simulated restore sends only valid blocks",
     ),
     Mutant(
         "continuous backup builds on a shortened file",

@@ -98,9 +98,10 @@ def tune(
         s.ELECTION_MS: election,
         s.HISTORY_BYTES: history,
     }
+    request = admin.set_settings(wanted) if any(value is not None for value in wanted.values()) else None
     with o.connected(address, timeout) as client:
-        if any(value is not None for value in wanted.values()):
-            client.ask(admin.set_settings(wanted)).result()
+        if request is not None:
+            client.ask(request).result()
         row = _tuning_of(client)
     if as_json:
         print_json(row)

@@ -84,7 +84,8 @@ _CALLED: Final = (
     "client/shared_methods.py",  # it makes methods
     *("locks/leases.py", "locks/blocking.py", "locks/aio.py", "client/renewal.py", "client/runners.py"),
     *("transactions/blocking.py", "transactions/aio.py", "core/client/transactions/writes.py"),
-    *("client/pipeline.py", "client/transactions/same_cluster.py"),
+    *("client/pipeline.py", "client/transactions/same_cluster.py", "client/transactions/plain_writes.py"),
+    "client/thread_context.py",
     *(f"zkv/client/tasks/{name}.py" for name in ("decorators", "definitions", "handles", "running_job", "task")),
     *("client/tasks/tracing.py", "client/tasks/unset_fields.py", "client/queues/job_log.py"),
     *("client/tables.py", "client/tables/blocking.py", "client/queues/blocking.py"),

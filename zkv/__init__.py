@@ -81,6 +81,7 @@ if TYPE_CHECKING:
     from zkv.client.tenants.context import TenantBlock
     from zkv.client.transactions.aio import AsyncTransaction
     from zkv.client.transactions.blocking import Transaction
+    from zkv.client.transactions.plain_writes import outside_transaction
     from zkv.client.transactions.snapshots import AsyncSnapshot, Snapshot
     from zkv.core.access.rules import AccessRules
     from zkv.core.apps.queues.endings import Postpone
@@ -234,6 +235,7 @@ __all__ = [
     "connect",
     "connect_async",
     "current_job",
+    "outside_transaction",
     "requests",
     "spread",
     "spread_splits",
@@ -275,6 +277,7 @@ _NAMES: Final = {
     "zkv.client.tenants.context": ("TenantBlock",),
     "zkv.client.tenant_directory": ("AsyncTenants", "Tenants"),
     "zkv.client.transactions.blocking": ("Transaction",),
+    "zkv.client.transactions.plain_writes": ("outside_transaction",),
     "zkv.core.access.rules": ("AccessRules",),
     "zkv.core.client.cache.read_cache": ("CacheStatistics",),
     "zkv.core.client.changefeeds.changefeed": ("Change",),

@@ -8,6 +8,7 @@ from typing import Any, Final, Self, TypedDict
 from zkv.client import guards
 from zkv.client.runners import Ask, AsyncAsk, run, run_async
 from zkv.client.shared_methods import twin_of
+from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.core.client.durations import Duration
 from zkv.core.client.large_values.files import ValueReading, ValueWriting
 from zkv.core.client.operations import Level
@@ -96,6 +97,7 @@ class ValueWriter(io.BufferedIOBase):
 
     def __init__(self, ask: Ask, writing: ValueWriting, timeout_s: Duration | None) -> None:
         self._ask, self._writing, self._timeout_s = guards.in_this_process(ask), writing, timeout_s
+        self._client_ask = ask
 
     @property
     def version(self) -> int | None:
@@ -104,6 +106,7 @@ class ValueWriter(io.BufferedIOBase):
 
     def write(self, data: Any, /) -> int:
         """Add bytes, and return their number. After an error, the value cannot be stored any more."""
+        refuse_plain_write(self._client_ask)
         return run(self._ask, self._writing.write(data), self._timeout_s)
 
     def tell(self) -> int:
@@ -116,6 +119,7 @@ class ValueWriter(io.BufferedIOBase):
 
     def close(self) -> None:
         """Store the value, with the conditions and the TTL of `open`. Raises the errors of `put`."""
+        refuse_plain_write(self._client_ask)
         super().close()
         run(self._ask, self._writing.store(), self._timeout_s)
 
@@ -169,6 +173,7 @@ class AsyncValueWriter:
 
     def __init__(self, ask: AsyncAsk, writing: ValueWriting, timeout_s: Duration | None) -> None:
         self._ask, self._writing, self._timeout_s = guards.in_this_process(ask), writing, timeout_s
+        self._client_ask = ask
 
     @property
     def version(self) -> int | None:
@@ -176,12 +181,14 @@ class AsyncValueWriter:
         return self._writing.version
 
     async def write(self, data: Any, /) -> int:
+        refuse_plain_write(self._client_ask)
         return await run_async(self._ask, self._writing.write(data), self._timeout_s)
 
     def tell(self) -> int:
         return self._writing.upload.size
 
     async def close(self) -> None:
+        refuse_plain_write(self._client_ask)
         await run_async(self._ask, self._writing.store(), self._timeout_s)
 
     async def discard(self) -> None:

@@ -1,5 +1,6 @@
 """Runs operations that need several requests (`Steps`): `run` blocks, `run_async` is for asyncio.
 
+They refuse no write in the function of a transaction: see `transactions.plain_writes`.
 asyncio is imported at its first use, so that the synchronous client does not load it.
 """
 
@@ -10,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
 from zkv.client import guards
 from zkv.client.future import ResultFuture
+from zkv.client.transactions.plain_writes import RUNS, own_writes
 from zkv.core.client.durations import Duration
 from zkv.core.client.loop_shortcuts import mark_reads
 from zkv.core.client.request import Request
@@ -44,6 +46,8 @@ def run(
 
     `timeout_s` applies to each step. `mutex` is held while the generator runs, but not while a request is awaited.
     """
+    if RUNS.get():
+        ask = own_writes(ask)
     resume: Callable[[Any], Request[Any]] = steps.send
     answer: Any = None
     try:
@@ -66,6 +70,8 @@ async def run_async(ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None =
 
     `timeout_s` applies to each step. A cancellation ends the operation.
     """
+    if RUNS.get():
+        ask = own_writes(ask)
     resume: Callable[[Any], Request[Any]] = steps.send
     answer: Any = None
     try:

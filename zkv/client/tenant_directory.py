@@ -10,6 +10,7 @@ from zkv.client.shared_methods import twin_of
 from zkv.client.tenants.context import TenantName, name_text
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.transactions.blocking import Transaction
+from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.apps.tasks.tenant_jobs import release_jobs
 from zkv.core.apps.tenants import directory
@@ -36,6 +37,8 @@ class _Directory(Generic[C]):
         return txn._buffer
 
     def _create(self, name: TenantName) -> Steps[bool]:
+        if self._buffer is None:
+            refuse_plain_write(self._connection.ask)
         tenant, known = Tenant(self._app, name_text(name)), self._connection.known_tenants
         return (yield from directory.create(tenant, known, surroundings(), self._buffer))
 
@@ -44,11 +47,13 @@ class _Directory(Generic[C]):
 
         if self._buffer is not None:
             raise InvalidRequest("a transaction cannot drop a tenant", advice="call `app.tenants.drop` after it")
+        refuse_plain_write(self._connection.ask)
         return tenant_drops.drop(Tenant(self._app, name_text(name)))
 
     def _release_jobs(self, name: TenantName) -> Steps[bool]:
         if self._buffer is not None:
             raise InvalidRequest("a transaction cannot release jobs", advice="call `app.tenants.release_jobs` after it")
+        refuse_plain_write(self._connection.ask)
         return release_jobs(Tenant(self._app, name_text(name)), self._connection.known_tenants)
 
     def _exists(self, name: TenantName) -> Steps[bool]:

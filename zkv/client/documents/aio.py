@@ -23,6 +23,7 @@ from zkv.client.shared_methods import twin_of
 from zkv.client.tenants.context import in_tenants_of_call
 from zkv.client.transactions.aio import AsyncTransaction, transact
 from zkv.client.transactions.blocking import require_no_generator
+from zkv.client.transactions.plain_writes import RUNS, own_writes
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
@@ -51,7 +52,7 @@ T = TypeVar("T")
 
 async def run(ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = None) -> T:
     """Run the steps of an operation on documents in time slices, so that other tasks run, and return its result."""
-    return await run_metered(steps, partial(submit, ask, timeout_s=timeout_s))
+    return await run_metered(steps, partial(submit, own_writes(ask) if RUNS.get() else ask, timeout_s=timeout_s))
 
 
 async def _run(scope: Scope[AsyncAsk], steps: Steps[T]) -> T:

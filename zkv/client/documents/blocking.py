@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial, wraps
 from operator import attrgetter
 from queue import Empty, SimpleQueue
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, NamedTuple, ParamSpec, TypeVar, cast, get_args
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, NamedTuple, ParamSpec, TypeVar, cast, get_args
 
 from bson import ObjectId
 
@@ -21,6 +21,7 @@ from zkv.client.shared_methods import defined_by
 from zkv.client.tenants.context import ENTRIES, tenants_in
 from zkv.client.tenants.joins import Joins
 from zkv.client.transactions.blocking import Transaction, require_no_generator, transact
+from zkv.client.transactions.plain_writes import RUNS, refuse_plain_write
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps, mark_awaited
@@ -60,6 +61,11 @@ A = TypeVar("A", bound=Callable[..., Any])  # the `ask` of a client
 F = TypeVar("F", bound=Callable[..., Any])
 P = ParamSpec("P")
 T = TypeVar("T")
+# The methods of databases and collections that a caller may use beside a transaction. A pipeline checks its last stage.
+_NO_PLAIN_WRITES: Final = frozenset(
+    {"find", "find_one", "count_documents", "distinct", "aggregate", "index_information", "list_collection_names"}
+    | {"ensure_indexes"}
+)
 compare_by(ENTRIES, tenants_in)
 
 
@@ -149,6 +155,11 @@ class Scope(NamedTuple, Generic[A]):
         except LIMITS_OF_PYTHON as exceeded:
             raise refusal_for(exceeded) from None
 
+    def refuse_plain_write(self) -> None:
+        """Raise InvalidRequest if the function of a transaction runs, and this scope is no part of a transaction."""
+        if self.buffer is None:
+            refuse_plain_write(self.ask)
+
     def require_no_transaction(self) -> None:
         """Raise DocumentError if this is the scope of a transaction."""
         if self.buffer is not None:
@@ -197,12 +208,17 @@ def run(ask: Ask, steps: Steps[T], timeout_s: Duration | None = None) -> T:
 
 
 def strict(method: F) -> F:
-    """Decorate a method so that it raises UnsupportedArgument for each argument of pymongo that zkv lacks."""
-    check = argument_check(method)
+    """Decorate a method so that it raises UnsupportedArgument for each argument of pymongo that zkv lacks.
+
+    A method that writes also refuses a plain write in the function of a transaction.
+    """
+    check, is_write = argument_check(method), method.__name__ not in _NO_PLAIN_WRITES
 
     @wraps(method)
-    def checked(self: object, *args: Any, **kwargs: Any) -> Any:
+    def checked(self: Any, *args: Any, **kwargs: Any) -> Any:
         check(args, kwargs)
+        if is_write and RUNS.get():
+            self._scope.refuse_plain_write()
         return method(self, *args, **kwargs)
 
     @wraps(method)
@@ -273,12 +289,19 @@ class CollectionAttributes(TakesMigrations[A]):
         )
 
         def begin(**options: Any) -> Steps[Any]:
+            if RUNS.get() and not options.get("explains") and _stores_results(pipeline):
+                self._scope.refuse_plain_write()
             return joining._methods.aggregate(pipeline, collation=collation, **options)
 
         return CursorReader(begin, self._scope.types)
 
     def _found(self, content: bytes) -> Document:
         return decode(content)
+
+
+def _stores_results(pipeline: object) -> bool:
+    last = pipeline[-1] if isinstance(pipeline, Sequence) and pipeline else None
+    return isinstance(last, Mapping) and ("$out" in last or "$merge" in last)
 
 
 class Database:

@@ -16,6 +16,7 @@ from zkv.client.renewal import AsyncRenewed, Renewed
 from zkv.client.runners import run, run_async, run_to_end
 from zkv.client.shared_methods import twin_of
 from zkv.client.tenants.context import only
+from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.core.apps.memoize.deletion import drop_results
 from zkv.core.apps.memoize.entry import Hit, MemoEntry, MemoPolicy, hit_in, is_taken
 from zkv.core.apps.memoize.groups import GroupedEntry, Keys, current_hit, read_rows
@@ -114,6 +115,7 @@ class _Function(Generic[P, R]):
         return joined
 
     def _drop_all(self) -> Steps[None]:
+        refuse_plain_write(self._client.ask)
         if self._groups.of_function:
             yield ops.delete(self._groups.of_all(), table=self._codec.name)
         else:
@@ -177,6 +179,7 @@ class Memoized(_Function[P, R]):
         if len(keys := self._keys.to_invalidate(args, kwargs)) == 1:
             self._client.delete(keys[0], table=self._codec.name)
             return
+        refuse_plain_write(self._client.ask)
         if self._keys.app:  # its rows are neighbours, and the calling thread itself sends a commit to one shard
             with suppress(Conflict):  # plain deletions wait for the locks of a transaction instead
                 run(self._client.ask, result_of(commit_request((), [(apps.TABLE, Delete(key)) for key in keys])))

@@ -11,6 +11,7 @@ from zkv.client.app_connections import AppConnection, AsyncAppConnection
 from zkv.client.memoize.memoized import AsyncMemoized, Memoized, MemoizedTransaction, _Function
 from zkv.client.runners import run, run_async
 from zkv.client.tenants.context import current_tenant
+from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.client.unawaited_writes import mark_as_async
 from zkv.core.apps.memoize.entry import Hit, MemoEntry
 from zkv.core.apps.memoize.groups import Keys, StoredRows, read_rows
@@ -110,15 +111,21 @@ class _PerTenant(_Function[P, R]):
 def _blocking(public: Callable[..., Any], steps: Callable[..., Steps[None]]) -> Any:
     @wraps(public)
     def method(self: _PerTenant[..., Any], /, *args: Any, **kwargs: Any) -> None:
+        refuse_plain_write(self._client.ask)
         run(self._client.ask, steps(self, self._current(), *args, **kwargs))
 
     return method
 
 
+async def _write(function: _PerTenant[..., Any], steps: Steps[None]) -> None:
+    refuse_plain_write(function._client.ask)
+    await run_async(function._client.ask, steps)
+
+
 def _awaited(public: Callable[..., Any], steps: Callable[..., Steps[None]]) -> Any:
     @wraps(public)
     def method(self: _PerTenant[..., Any], /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, None]:
-        return run_async(self._client.ask, steps(self, self._current(), *args, **kwargs))
+        return _write(self, steps(self, self._current(), *args, **kwargs))
 
     mark_as_async(method)
     return method

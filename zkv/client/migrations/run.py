@@ -10,6 +10,7 @@ from zkv.client.migrations.report import MigrationReport, Progress
 from zkv.client.migrations.tenants import TenantsRun, inside
 from zkv.client.tasks.definitions import AppTasks
 from zkv.client.tenants.context import TenantName, name_text
+from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.core.apps.memoize.deletion import drop_results_of_app
 from zkv.core.client.steps import Steps
 from zkv.documents.store.document_store import DocumentStore
@@ -27,6 +28,8 @@ def migrate(
     tenant: "TenantName | None" = None,
 ) -> Steps[MigrationReport]:
     """Make the cluster match the code as far as possible, or with `check` only compare the two."""
+    if not check:
+        refuse_plain_write(tasks.client.ask)
     app, report, collections = tasks.name, MigrationReport(check), declared.collections()
     progress = progress or (lambda *_: None)
     of_tenants = TenantsRun(store, app, collections, report, progress, prune=prune)

@@ -11,6 +11,7 @@ from zkv.client.runners import AsyncAsk, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.transactions.open_blocks import require_no_transaction
+from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.apps.queues.held_job import HeldJob
 from zkv.core.apps.queues.queue import DeadLetter, QueueCounts, WorkQueue
@@ -49,14 +50,17 @@ class AsyncJob(JobAttributes[T], AsyncRenewed):
 
     @_awaited_before_end
     async def retry(self, *, delay_s: Duration | None = None, error: str = "") -> None:
+        refuse_plain_write(self._client_ask)
         await run_async(self._ask, self._job.retry(delay_s, error))
 
     @_awaited_before_end
     async def fail(self, error: str = "") -> None:
+        refuse_plain_write(self._client_ask)
         await run_async(self._ask, self._job.fail(error))
 
     @_awaited_before_end
     async def release(self) -> None:
+        refuse_plain_write(self._client_ask)
         await run_async(self._ask, self._job.release())
 
     async def __aenter__(self) -> Self:
@@ -106,10 +110,12 @@ class AsyncQueue(Generic[T]):
         return AsyncQueueTransaction(self, txn)
 
     async def claim(self, *, timeout_s: Duration | None = None) -> AsyncJob[T] | None:
+        refuse_plain_write(self._ask)
         job = await run_async(self._ask, self._queue.claim(timeout_s))
         return None if job is None else AsyncJob(self._ask, self._queue, job)
 
     async def jobs(self, *, timeout_s: Duration | None = None) -> AsyncIterator[AsyncJob[T]]:
+        refuse_plain_write(self._ask)
         while (job := await run_async(self._ask, self._queue.next_job(timeout_s, log_outage))) is not None:
             yield AsyncJob(self._ask, self._queue, job)
 
@@ -123,7 +129,9 @@ class AsyncQueue(Generic[T]):
         return await run_async(self._ask, self._queue.dead_letters(limit, after))
 
     async def requeue(self, job_id: str) -> bool:
+        refuse_plain_write(self._ask)
         return await run_async(self._ask, self._queue.requeue(job_id))
 
     async def discard(self, job_id: str) -> bool:
+        refuse_plain_write(self._ask)
         return await run_async(self._ask, self._queue.discard(job_id))

@@ -11,6 +11,7 @@ from zkv.client.renewal import Renewed
 from zkv.client.runners import Ask, run
 from zkv.client.transactions.blocking import Transaction
 from zkv.client.transactions.open_blocks import require_no_transaction
+from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.client.transactions.same_cluster import AnyAsk
 from zkv.core.apps.queues.endings import Postpone
 from zkv.core.apps.queues.held_job import HeldJob
@@ -121,14 +122,17 @@ class Job(JobAttributes[T], Renewed):
 
         If this was its last attempt, the job becomes a dead letter with the text `error`.
         """
+        refuse_plain_write(self._client_ask)
         self._run(self._job.retry(delay_s, error))
 
     def fail(self, error: str = "") -> None:
         """Make the job a dead letter with the text `error`, even if it has attempts left."""
+        refuse_plain_write(self._client_ask)
         self._run(self._job.fail(error))
 
     def release(self) -> None:
         """Give the job back at once. This attempt does not count."""
+        refuse_plain_write(self._client_ask)
         self._run(self._job.release())
 
     def __enter__(self) -> Self:
@@ -188,6 +192,7 @@ class Queue(Generic[T]):
         Without `timeout_s`, it waits forever. If the call fails after it has claimed a job, that job is free again when
         the lease expires.
         """
+        refuse_plain_write(self._ask)
         job = run(self._ask, self._queue.claim(timeout_s))
         return None if job is None else Job(self._ask, self._queue, job)
 
@@ -196,6 +201,7 @@ class Queue(Generic[T]):
 
         While the cluster is unavailable or overloaded, it logs the error as "zkv.queue" and tries again.
         """
+        refuse_plain_write(self._ask)
         while (job := run(self._ask, self._queue.next_job(timeout_s, log_outage))) is not None:
             yield Job(self._ask, self._queue, job)
 
@@ -212,10 +218,12 @@ class Queue(Generic[T]):
 
     def requeue(self, job_id: str) -> bool:
         """Put a dead letter at the end of the queue, with its attempts reset. Returns whether it existed."""
+        refuse_plain_write(self._ask)
         return run(self._ask, self._queue.requeue(job_id))
 
     def discard(self, job_id: str) -> bool:
         """Delete a dead letter. Returns whether there was one."""
+        refuse_plain_write(self._ask)
         return run(self._ask, self._queue.discard(job_id))
 
 
@@ -244,8 +252,11 @@ def wall_ms() -> int:
 
 
 def buffer_of(txn: TransactionWrites | None, ask: AnyAsk) -> TransactionBuffer | None:
-    """Return the buffer of a caller's transaction as `admit` does, or None for None."""
-    return None if txn is None else admit(txn, ask)
+    """Return the buffer of a caller's transaction as `admit` does. None stands for a plain write."""
+    if txn is not None:
+        return admit(txn, ask)
+    refuse_plain_write(ask)
+    return None
 
 
 def admit(txn: TransactionWrites, ask: AnyAsk) -> TransactionBuffer:

@@ -9,6 +9,7 @@ from zkv.client.queues.blocking import wall_ms
 from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.definitions import TaskDefinition
+from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.apps.tasks.jobs import TaskJobs
 from zkv.core.apps.tasks.of_tenants.producers import TenantJobs
@@ -88,6 +89,8 @@ class _Handle(ABC, Generic[R_co]):
         """A coroutine that was made in the transaction can begin after its failure, and must not act alone then."""
         if self._transaction is not None and self._transaction.unawaited:
             self._transaction.require_open()
+        if self._open_transaction is None:
+            refuse_plain_write(self._connection().ask)
         return self._call(method, only_reads=False)
 
     def _final_status(self, jobs: TaskJobs, timeout_s: Duration | None) -> Steps[JobStatus]:

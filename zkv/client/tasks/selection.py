@@ -8,6 +8,7 @@ from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.definitions import AppTasks
 from zkv.client.tenants.context import tenant_or_all
+from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.apps.tasks import pauses
 from zkv.core.apps.tasks.bulk import Action, change_all, states_for
@@ -49,6 +50,7 @@ class _Selection:
 
     def _change(self, action: Action, progress: JobProgress | None) -> Steps[int]:
         states_for(action, self._chosen)
+        refuse_plain_write(self._app.client.ask)
         queues = yield from self._queues()
         report = progress or (lambda _: None)
         return (yield from change_all(queues, action, self._chosen, wall_ms, lambda _, count: report(count)))
@@ -116,6 +118,7 @@ class AsyncJobSelection(_Selection):
 
 def set_paused(app: AppTasks, queue: str, *, is_paused: bool) -> Steps[None]:
     """Pause or resume a queue. Raises InvalidRequest for an unknown one, so that a typing error drops no pause."""
+    refuse_plain_write(app.client.ask)
     known = {task.options.queue for task in app.by_name.values()} | set((yield from stored_queues(app.name)))
     if queue not in known:
         advice = f"its queues of tasks are: {', '.join(sorted(known)) or 'none'}"

@@ -15,6 +15,7 @@ from zkv.client.tasks.signature import Call
 from zkv.client.tenants.context import in_tenants_of_call
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.transactions.blocking import Transaction
+from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.apps.tasks.jobs import Enqueued
 from zkv.core.apps.tasks.of_tenants.producers import TenantJobs
@@ -107,6 +108,8 @@ class TaskAttributes(Generic[P, R_co]):
         self, args: tuple[Any, ...], kwargs: dict[str, Any], connection: AppConnection | AsyncAppConnection
     ) -> Steps[Enqueued]:
         task, choices, call = self._definition, self._choices, Call(args, kwargs, tracing.current_headers())
+        if choices.txn is None:
+            refuse_plain_write(connection.ask)
         tenant = choices.tenant or task.tenant()
         jobs = task.jobs if tenant is None else TenantJobs(task.jobs, tenant, connection.known_tenants)
         return jobs.enqueue(

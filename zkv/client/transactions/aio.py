@@ -12,6 +12,7 @@ from zkv.client.shared_methods import twin_of
 from zkv.client.transactions import same_cluster
 from zkv.client.transactions.blocking import Transaction, attempts_of
 from zkv.client.transactions.open_blocks import TransactionBlock
+from zkv.client.transactions.plain_writes import FunctionRun, refuse_nested
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes
 from zkv.core.client.request import Request
@@ -32,6 +33,7 @@ class AsyncTransaction(TransactionWrites):
     """A Transaction for asyncio. Reads and `commit` are awaited. Writes are only buffered, and are not awaited."""
 
     def __init__(self, ask: AsyncAsk, *, timeout_s: Duration | None = None) -> None:
+        refuse_nested(self, ask)
         super().__init__()
         self._ask = guards.in_this_process(ask)
         self._admitted: list[same_cluster.AnyAsk] = [ask]
@@ -58,6 +60,7 @@ class AsyncTransaction(TransactionWrites):
         return await run_async(self._ask, self._buffer.scan(table, *scan_range(start, end, prefix)), self._timeout_s)
 
     async def commit(self) -> None:
+        refuse_nested(self, self._admitted[0])
         await self._run(self._ask, self._buffer.run_commit(), self._timeout_s)
 
     async def has_conflict(self) -> bool:
@@ -110,7 +113,7 @@ async def transact(
             if reservation is not None:
                 return await _reserving(transaction, function, last, reservation, attempts, hot=hot)
             async with transaction:
-                return await awaitable(function(transaction))
+                return await _call(function, transaction)
         attempts.owes_attempt = buffer.has_assumed or (last is None and reservation is not None)
         last = buffer
     raise attempts.conflict
@@ -131,7 +134,7 @@ async def _reserving(
             if last is not None:
                 steps = reserved_attempt.begin(transaction._buffer, last, reservation, attempts)
                 await run_async(transaction._ask, steps, transaction._timeout_s)
-            return await awaitable(function(transaction))
+            return await _call(function, transaction)
     except Exception as error:
         has_conflict = transaction._buffer.is_conflict(error)
         raise
@@ -140,6 +143,11 @@ async def _reserving(
         if hot is not None:
             kind, now_s = kind_of_function(function), machine.monotonic_s()
             reserved_attempt.learn(hot, kind, transaction._buffer, last, now_s, has_conflict=has_conflict)
+
+
+async def _call(function: Callable[[AsyncTransaction], Awaitable[T]], transaction: AsyncTransaction) -> T:
+    with FunctionRun(transaction, transaction._admitted[0]):
+        return await awaitable(function(transaction))
 
 
 def awaitable(result: Awaitable[T]) -> Awaitable[T]:

@@ -11,6 +11,7 @@ from zkv.client import guards
 from zkv.client.runners import Ask, run
 from zkv.client.transactions import same_cluster
 from zkv.client.transactions.open_blocks import TransactionBlock
+from zkv.client.transactions.plain_writes import FunctionRun, refuse_nested
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes
 from zkv.core.client.steps import Steps
@@ -39,6 +40,7 @@ class Transaction(TransactionWrites):
     """
 
     def __init__(self, ask: Ask, *, timeout_s: Duration | None = None) -> None:
+        refuse_nested(self, ask)
         super().__init__()
         self._ask = guards.in_this_process(ask)
         self._admitted: list[same_cluster.AnyAsk] = [ask]
@@ -77,6 +79,7 @@ class Transaction(TransactionWrites):
         Conflict means that a row that was read has changed, or that another transaction uses the same rows.
         ConditionFailed means that a condition does not hold. After either error, nothing was written.
         """
+        refuse_nested(self, self._admitted[0])
         self._run(self._ask, self._buffer.run_commit(), self._timeout_s)
 
     def has_conflict(self) -> bool:
@@ -121,7 +124,7 @@ def transact(ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration
         with attempts.repeating(buffer.is_conflict):
             if reservation is not None:
                 return _reserving(transaction, function, last, reservation, attempts, hot=hot)
-            with transaction:
+            with transaction, FunctionRun(transaction, ask):
                 return finished(function(transaction))
         attempts.owes_attempt = buffer.has_assumed or (last is None and reservation is not None)
         last = buffer
@@ -143,7 +146,8 @@ def _reserving(
             if last is not None:
                 steps = reserved_attempt.begin(transaction._buffer, last, reservation, attempts)
                 run(transaction._ask, steps, transaction._timeout_s)
-            return finished(function(transaction))
+            with FunctionRun(transaction, transaction._admitted[0]):
+                return finished(function(transaction))
     except Exception as error:
         has_conflict = transaction._buffer.is_conflict(error)
         raise

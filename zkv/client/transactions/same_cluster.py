@@ -5,12 +5,13 @@ handle of an app whose table is unknown sends one anyway. That starts the app, a
 """
 
 import inspect
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
 
 from zkv.core.client import admin
 from zkv.errors import InvalidRequest, ZkvError
 
+T = TypeVar("T")
 AnyAsk = Callable[..., Any]  # of a blocking or an asyncio client
 
 
@@ -34,12 +35,30 @@ async def compare(own: AnyAsk, other: AnyAsk) -> None:
 
 
 def compare_blocking(own: AnyAsk, other: AnyAsk) -> None:
-    """Wait for `compare`. It gets its own thread and event loop, because the handle can have an asyncio client."""
+    """Wait for `compare`."""
+    _in_own_loop(compare(own, other))
+
+
+def _in_own_loop(work: Coroutine[Any, Any, T]) -> T:
+    """Wait for a coroutine. It gets its own thread and event loop, because a client can be one for asyncio."""
     import asyncio
     from concurrent.futures import ThreadPoolExecutor
 
     with ThreadPoolExecutor(1) as thread:
-        thread.submit(asyncio.run, compare(own, other)).result()
+        return thread.submit(asyncio.run, work).result()
+
+
+def is_same(one: AnyAsk, other: AnyAsk) -> bool:
+    """Whether two clients reach one cluster. If one has not connected yet, this blocks until it has."""
+    return _client_of(one) is _client_of(other) or _cluster_of(one) == _cluster_of(other)
+
+
+def _cluster_of(ask: AnyAsk) -> int:
+    known = _known_cluster(ask)
+    try:
+        return _in_own_loop(_cluster(ask)) if known is None else known
+    except ZkvError as error:
+        raise error.with_effect("none") from None
 
 
 def _client_of(ask: AnyAsk) -> object:

@@ -7,8 +7,8 @@ import pytest
 from typer.main import get_command
 
 from zkv.cli.main import app_for, run
-from zkv.cli.options import access_problems, add_keys_option
-from zkv.net.keys import ADMIN_FILE, CLIENT_FILE, NODE_FILE, PROCESS_KEYS, make_key_files
+from zkv.cli.options import add_keys_option
+from zkv.net.keys import ADMIN_FILE, CLIENT_FILE, NODE_FILE
 
 
 def option_names(command: object) -> Iterator[set[str]]:
@@ -41,16 +41,3 @@ def test_init_names_the_files_and_keeps_existing_ones(tmp_path: Path, capsys: py
 def test_unreadable_key_file_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["get", "key", "--keys", "/nowhere/admin.keys"]) == 1
     assert capsys.readouterr().err.startswith("zkv: cannot read the key file /nowhere/admin.keys: No such file")
-
-
-def test_status_reports_a_cluster_that_other_hosts_reach_without_keys(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    assert access_problems(["127.0.0.1:7400"]) == []
-    (problem,) = access_problems(["10.0.0.1:7400", "127.0.0.1:7410", "10.0.0.1:7400"])
-    assert "every host that reaches 10.0.0.1:7400 can read" in problem
-    make_key_files(tmp_path)
-    monkeypatch.setenv("ZKV_KEYS", str(tmp_path / ADMIN_FILE))  # restores the variable
-    PROCESS_KEYS.use_variable()
-    assert access_problems(["10.0.0.1:7400"]) == []
-    PROCESS_KEYS.clear()

@@ -24,6 +24,11 @@ NODE = {
 }
 
 
+@pytest.fixture(autouse=True)
+def trusted_network(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ZKV_TRUSTED_NETWORK", "1")
+
+
 @pytest.fixture
 def started(monkeypatch: pytest.MonkeyPatch) -> list[NodeSettings | CoordinatorSettings]:
     """The settings of each process that a command would run."""
@@ -42,7 +47,7 @@ def test_node_takes_all_settings_from_variables(
     assert run(["node", "--id", "n2"]) == 0
     join = ("10.0.0.1:7400", "10.0.0.2:7400")
     expected = [Path("/nowhere/n1"), "0.0.0.0:7410", join, "n1:7410", "rack1", 2.0, "sqlite", "inline", False]
-    assert started == [NodeSettings(name, *expected) for name in ("n1", "n2")]  # type: ignore[arg-type]  # a mixed list
+    assert started == [NodeSettings(name, *expected, trusted_network=True) for name in ("n1", "n2")]  # type: ignore[arg-type]  # a mixed list
 
 
 def test_coordinator_takes_its_group_from_a_variable(
@@ -91,7 +96,9 @@ def test_option_comes_before_variable_and_variable_before_file(
         monkeypatch.setenv(name, value)
     assert run(["node", "--id", "option"]) == 0
     place = ("option", tmp_path / "n1", "10.0.0.1:7410", ("c1:7400", "c2:7400"))
-    assert started == [NodeSettings(*place, zone="variable", weight=2.0, engine="sqlite", lease_reads=False)]
+    assert started == [
+        NodeSettings(*place, zone="variable", weight=2.0, engine="sqlite", lease_reads=False, trusted_network=True)
+    ]
 
 
 def test_gateway_takes_its_ports_from_variables_and_a_file(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

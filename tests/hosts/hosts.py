@@ -152,6 +152,7 @@ class Hosts:
 
     def gateway(self, n, *options):
         ports = ["--redis", f"{ip(n)}:6379", "--mongo", f"{ip(n)}:27017", "--http", f"{ip(n)}:7480"]
+        options += ("--trusted-network",)  # the cluster has no users
         self.start(f"g{n}", n, sys.executable, "-m", "zkv", "gateway", "--id", f"g{n}", *ports, *options)
 
     def start(self, name, host, *command):

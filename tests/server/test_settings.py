@@ -8,8 +8,8 @@ import pytest
 from zkv.errors import StartError
 from zkv.server.settings import CoordinatorSettings, NodeSettings, parse_group
 
-NODE = NodeSettings(id="node1", data=Path("/nowhere/node1"), listen="127.0.0.1:7410", join=("127.0.0.1:7400",))
-COORDINATOR = CoordinatorSettings("c1", Path("/nowhere/c1"), "127.0.0.1:7400", "127.0.0.1:7401")
+NODE = NodeSettings("node1", Path("/nowhere/node1"), "127.0.0.1:7410", ("127.0.0.1:7400",), trusted_network=True)
+COORDINATOR = CoordinatorSettings("c1", Path("/nowhere/c1"), "127.0.0.1:7400", "127.0.0.1:7401", trusted_network=True)
 
 WILDCARD = "is a wildcard address: give one that other hosts can reach"
 NO_HOST = "has no host: that is a name, an IPv4 address, or an IPv6 address in brackets"

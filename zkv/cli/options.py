@@ -2,7 +2,7 @@
 
 import os
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from importlib.util import find_spec
 from math import isfinite
 from pathlib import Path
@@ -60,7 +60,7 @@ AllowHostOption = Annotated[
         "--allow-host",
         envvar=HOSTS_VARIABLE,
         metavar="NAME",
-        help="Serve HTTP on loopback also for this name in Host, such as that of a reverse proxy; * for any.",
+        help="Accept this name in Host where HTTP needs no login or is on loopback; * for any.",
     ),
 ]
 TableOption = Annotated[str, typer.Option("--table", "-t", metavar="NAME", help="Table.")]
@@ -162,18 +162,6 @@ def _ask_password(user: str) -> str:
         raise InvalidRequest(f"there is no password for user {user}", advice="set ZKV_PASSWORD")
     password: str = typer.prompt(f"Password of {user}", hide_input=True, err=True)
     return password
-
-
-def access_problems(addresses: Iterable[str]) -> list[str]:
-    """Return a list with one warning if this process uses no keys and some of `addresses` are not on loopback.
-
-    Otherwise the list is empty. `addresses` are those of a cluster that has accepted this process.
-    """
-    from zkv.net.keys import PROCESS_KEYS
-    from zkv.server.exposure import open_access
-
-    problem = "" if PROCESS_KEYS.current is not None else open_access(dict.fromkeys(addresses))
-    return [problem] if problem else []
 
 
 def confirm(question: str, *, yes: bool, effect: str) -> None:

@@ -17,7 +17,6 @@ import zkv
 from zkv.client.aio import AsyncClient
 from zkv.client.io.introduction import PROGRAM
 from zkv.core.cluster_clock import ClusterClock
-from zkv.core.protocol.addresses import is_loopback
 from zkv.errors import AccessDeniedError, StartError, Timeout, Unavailable, ZkvError
 from zkv.gateway import client_log, limits
 from zkv.gateway.access.access import Access, AccessOptions
@@ -34,6 +33,7 @@ from zkv.net import machine
 from zkv.net.dns import RESOLVER
 from zkv.net.listen_errors import listen_error
 from zkv.net.sockets import KEEPALIVE_S
+from zkv.server.exposure import exposed
 from zkv.server.metrics_endpoint import metrics_endpoint
 from zkv.server.process_tuning import raise_open_files_limit, tune_gc, tune_malloc
 from zkv.server.watchdog import start_watchdog
@@ -85,7 +85,8 @@ async def serve(
         workers = Workers(supervision.place)
         probes = GatewayProbes(workers)
         start_watchdog(supervision.watchdog_s, probes.liveness)
-        stack.enter_context(metrics_endpoint(supervision.metrics, probes.metrics, probes.readiness))
+        hosts = access_options.allowed_hosts
+        stack.enter_context(metrics_endpoint(supervision.metrics, probes.metrics, probes.readiness, hosts))
         if access_options.audit is not None:
             stack.callback(access_options.audit.close)
         cache = limits.READ_CACHE_BYTES if cache is None else cache
@@ -115,7 +116,7 @@ async def serve(
             for server in await open_servers(is_shared=bool(workers.others)):
                 stack.callback(server.close)  # without waiting: the service ends the connections
         reporter.start()
-        _warn_if_exposed(listeners, access)
+        _warn_without_tls(listeners, access)
         tune_gc()
         probes.begin(client, access)
         log.info("ready")
@@ -142,19 +143,11 @@ def _log_unhandled(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> 
         client_log.unexpected("gateway", error)
 
 
-def _warn_if_exposed(listeners: Mapping[str, Sequence[Listener]], access: Access) -> None:
-    exposed = [str(one) for addresses in listeners.values() for one in addresses if not is_loopback(str(one))]
-    if not exposed:
-        return
-    if not access.has_users or access.options.serves_anonymous:
-        cause = "--anonymous" if access.options.serves_anonymous else "no users"
-        what = (
-            "every host that reaches %s can read, change and delete all data; to end that, see docs/operate/security.md"
-        )
-        log.warning(f"%s: {what}", cause, ", ".join(exposed))
-    if access.options.certificate is None:
+def _warn_without_tls(listeners: Mapping[str, Sequence[Listener]], access: Access) -> None:
+    reachable = exposed(str(one) for addresses in listeners.values() for one in addresses)
+    if reachable and access.options.certificate is None:
         what = "no TLS: the network between %s and its clients sees all data"
-        log.warning(f"{what}, and the passwords; give --tls-cert and --tls-key", ", ".join(exposed))
+        log.warning(f"{what}, and the passwords; give --tls-cert and --tls-key", ", ".join(reachable))
 
 
 async def _connect(

@@ -6,7 +6,7 @@ Threads answer, so the port also works while the event loop of the process does 
 import socket
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
@@ -16,10 +16,11 @@ from typing import Any, Final
 import msgspec
 
 from zkv.core import prometheus
-from zkv.core.protocol.addresses import is_wildcard
+from zkv.core.protocol.addresses import is_loopback, is_wildcard
 from zkv.core.protocol.messages import StatsRequest, StatusAnswer
 from zkv.net.direct_request import ask_directly
 from zkv.net.listen_errors import listen_error
+from zkv.server.exposure import host_fault
 from zkv.server.probes import AskReadiness
 
 _TIMEOUT_S: Final = 5.0
@@ -45,16 +46,19 @@ def process_metrics(process: str, listen: str, timeout_s: float) -> bytes:
 
 
 @contextmanager
-def metrics_endpoint(address: str, metrics: ReadMetrics, readiness: AskReadiness) -> Iterator[None]:
+def metrics_endpoint(
+    address: str, metrics: ReadMetrics, readiness: AskReadiness, allowed_hosts: Sequence[str] = ()
+) -> Iterator[None]:
     """Serve `/metrics`, `/healthz` and `/readyz` at `address` in threads while the block runs.
 
-    With an empty address, it serves nothing. Raises StartError if it cannot listen.
+    On loopback, a host name in a request must be local or in `allowed_hosts`. With an empty address, it serves nothing.
+    Raises StartError if it cannot listen.
     """
     if not address:
         yield
         return
     try:
-        server = _Server(address, metrics, readiness)
+        server = _Server(address, metrics, readiness, allowed_hosts if is_loopback(address) else ("*",))
     except OSError as error:
         raise listen_error(f"{address} for metrics", error) from error
     Thread(target=server.serve_forever, name="metrics", daemon=True).start()
@@ -125,10 +129,12 @@ class _Server(ThreadingTCPServer):
     daemon_threads = True
     request_queue_size = 4 * _CONNECTIONS_MAX
 
-    def __init__(self, address: str, metrics: ReadMetrics, readiness: AskReadiness) -> None:
+    def __init__(
+        self, address: str, metrics: ReadMetrics, readiness: AskReadiness, allowed_hosts: Sequence[str]
+    ) -> None:
         host, _, port = address.rpartition(":")
         self.address_family = socket.AF_INET6 if host.startswith("[") else socket.AF_INET
-        self.metrics, self.readiness = metrics, readiness
+        self.metrics, self.readiness, self.allowed_hosts = metrics, readiness, allowed_hosts
         self.places = _Places()
         self.scrapes = BoundedSemaphore(_SCRAPES_MAX)
         super().__init__(("" if host == "*" else host.strip("[]"), int(port)), _Handler)
@@ -160,7 +166,9 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         """Answer `/metrics`, `/healthz` or `/readyz`."""
         path = self.path.partition("?")[0]
-        if path not in ("/metrics", "/healthz", "/readyz"):
+        if fault := host_fault(self.headers.get("Host", "localhost"), self.server.allowed_hosts):
+            self._reply(403, f"{fault}; use localhost or the IP address\n".encode(), _TEXT)
+        elif path not in ("/metrics", "/healthz", "/readyz"):
             self.send_error(404, explain="The metrics are at /metrics, the probes at /healthz and /readyz")
         elif self.server.places.begin_work(self.connection):
             response = self._scrape() if path == "/metrics" else self._probe(path)

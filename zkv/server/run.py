@@ -16,7 +16,7 @@ from zkv.net.clock import now_ms
 from zkv.net.dns import RESOLVER
 from zkv.server.coordinator import CoordinatorProcess
 from zkv.server.damage_restart import STABLE_MS, restart
-from zkv.server.exposure import use_keys
+from zkv.server.key_file import use_keys
 from zkv.server.logs import end_logging
 from zkv.server.metrics_endpoint import metrics_endpoint, process_metrics
 from zkv.server.node import NodeProcess
@@ -36,7 +36,7 @@ def run_node(settings: NodeSettings) -> int:
 
     def serve() -> None:
         log.debug("%s", settings)
-        use_keys(settings.keys, settings.listen)
+        use_keys(settings.keys)
         probes = Probes()
         start_watchdog(settings.watchdog_s, probes.ask)
         with metrics_endpoint(settings.metrics, partial(process_metrics, settings.id, settings.listen), probes.ask):
@@ -55,7 +55,7 @@ def run_coordinator(settings: CoordinatorSettings) -> int:
 
     def serve() -> None:
         log.debug("%s", settings)
-        use_keys(settings.keys, settings.listen, settings.publish)
+        use_keys(settings.keys)
         probes = Probes()
         start_watchdog(settings.watchdog_s, probes.ask)
         with metrics_endpoint(settings.metrics, partial(process_metrics, settings.id, settings.listen), probes.ask):

@@ -13,6 +13,7 @@ from zkv.core.protocol.addresses import invalid_advertise_address, invalid_liste
 from zkv.core.protocol.coordinator_group import GROUP_MAX, CoordinatorInfo
 from zkv.errors import StartError
 from zkv.ids import NodeId
+from zkv.server.exposure import exposure_fault
 
 EngineName = Literal["rocksdb", "sqlite", "auto"]
 FlushPlace = Literal["thread", "inline"]
@@ -102,6 +103,8 @@ class NodeSettings:
     """The bytes of the engine's block cache. None: a share of the memory of the machine or container."""
     watchdog_s: float = 0.0
     """Kill the process if its event loop is stuck this long. 0: never."""
+    trusted_network: bool = False
+    """Accept connections without keys also at addresses that are not loopback."""
 
     def validate(self) -> None:
         """Raise StartError with a sentence for each fault, if there is one."""
@@ -129,6 +132,7 @@ class NodeSettings:
             + _metrics_faults(self.metrics)
             + _option_faults(self.engine, self.flush)
             + _plain_faults(self.keys, accept_plain=self.accept_plain)
+            + _exposure_faults(self, self.listen, self.metrics)
         )
 
 
@@ -164,6 +168,8 @@ class CoordinatorSettings:
     """With keys: also accept connections without, until `zkv keys enforce`."""
     watchdog_s: float = 0.0
     """Kill the process if its event loop is stuck this long. 0: never."""
+    trusted_network: bool = False
+    """Accept connections without keys also at addresses that are not loopback."""
 
     @property
     def members(self) -> tuple[CoordinatorInfo, ...]:
@@ -184,6 +190,7 @@ class CoordinatorSettings:
             + _metrics_faults(self.metrics)
             + _option_faults(self.engine, self.flush)
             + _plain_faults(self.keys, accept_plain=self.accept_plain)
+            + _exposure_faults(self, self.listen, self.publish, self.metrics)
         )
 
 
@@ -251,6 +258,12 @@ def _metrics_faults(address: str) -> list[str]:
 
 def _plain_faults(keys: Path | None, *, accept_plain: bool) -> list[str]:
     return ["--accept-plain needs --keys"] if accept_plain and keys is None else []
+
+
+def _exposure_faults(settings: NodeSettings | CoordinatorSettings, *addresses: str) -> list[str]:
+    open_by = "--accept-plain" if settings.accept_plain else ""
+    fault = exposure_fault(addresses, has_keys=settings.keys is not None, open_by=open_by)
+    return [fault] if fault and not settings.trusted_network else []
 
 
 def _option_faults(engine: str, flush: str) -> list[str]:

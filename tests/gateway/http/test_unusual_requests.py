@@ -4,8 +4,10 @@ import asyncio
 
 import pytest
 
+from tests.gateway.access.policies import access_of, rules_of
 from tests.gateway.http.memory_gateway import MemoryGateway, Reply
 from tests.gateway.http.recorded_rights import RECORDED, filled
+from zkv.core.access.rules import Right
 from zkv.gateway.access.access import Access, AccessOptions
 from zkv.gateway.http import limits
 from zkv.gateway.http.messages import Response, encode
@@ -28,16 +30,27 @@ def send(gateway: MemoryGateway, line: str, body: object = b"", *lines: str, **h
 
 
 @pytest.mark.parametrize("line", ["GET /v1/tables", "GET /status"])
-def test_loopback_listener_serves_only_local_and_allowed_names(line: str) -> None:
-    gateway = MemoryGateway()
-    for host in ("localhost", "LOCALHOST.:1", "app.localhost:80", "127.0.0.1", "127.8.9.10:7480", "[::1]:7480"):
+@pytest.mark.parametrize("address", ["127.0.0.1", "0.0.0.0"])
+def test_gateway_without_logins_serves_only_addresses_and_known_names(line: str, address: str) -> None:
+    gateway = MemoryGateway(None, Listener(address, 7480))
+    for host in ("localhost", "LOCALHOST.:1", "app.localhost:80", "127.0.0.1", "10.8.9.10:7480", "[fd00::1]:7480"):
         assert send(gateway, line, Host=host).status == 200, host
-    for host in ("db.example", "127.0.0.1.example:7480", "localhost.example", "xlocalhost", "0.0.0.0", "a@localhost"):
+    for host in ("db.example", "127.0.0.1.example:7480", "localhost.example", "xlocalhost", "db", "a@localhost"):
         reply = send(gateway, line, Host=host, Origin=f"http://{host}")
         assert (reply.status, b"--allow-host" in reply.body) == (403, True), host
-    allowing = MemoryGateway(Access(None, AccessOptions(allowed_hosts=("DB.example",))))
+    allowing = MemoryGateway(Access(None, AccessOptions(allowed_hosts=("DB.example",))), Listener(address, 7480))
     assert [send(allowing, line, Host=host).status for host in ("db.example:443", "a.db.example")] == [200, 403]
-    assert send(MemoryGateway(None, Listener("0.0.0.0", 7480)), line, Host="db.example").status == 200
+
+
+@pytest.mark.parametrize(
+    ("address", "serves_anonymous", "status"),
+    [("0.0.0.0", False, 401), ("0.0.0.0", True, 403), ("127.0.0.1", False, 403)],
+)
+def test_any_name_passes_only_beyond_loopback_and_with_logins(
+    address: str, serves_anonymous: bool, status: int
+) -> None:
+    access = access_of(rules_of(2, ada=(Right.READ, "*")), serves_anonymous=serves_anonymous)
+    assert send(MemoryGateway(access, Listener(address, 7480)), "GET /v1/tables", Host="db.example").status == status
 
 
 @pytest.mark.parametrize(

@@ -50,8 +50,7 @@ def status(
     """
     with o.connected(address, timeout) as client:
         state = load_whole_state(client)
-    listening = [*state.map.coordinators, *(node.address for node in state.map.nodes.values())]
-    found = [*problems(state), *o.access_problems(listening)]
+    found = problems(state)
     if as_json:
         gateways = None if state.gateways is None else state.gateway_rows()
         processes = {"nodes": state.node_rows(), "coordinator_rows": state.coordinator_rows(), "gateways": gateways}

@@ -18,6 +18,7 @@ from zkv.cli.processes.process_options import (
     LogLevelOption,
     MetricsOption,
     PlainOption,
+    TrustedOption,
     WatchdogOption,
     check_files,
     check_settings,
@@ -79,6 +80,7 @@ def coordinator(
     keys: KeysOption = None,
     audit_log: AuditOption = None,
     accept_plain: PlainOption = False,
+    trusted_network: TrustedOption = False,
     log_level: LogLevelOption = "info",
     log_format: LogFormatOption = "text",
     config: ConfigOption = None,
@@ -89,8 +91,8 @@ def coordinator(
 
     With an empty data directory it waits 3 s for nodes. If these belong to a cluster, it recovers the shard map.
 
-    Example: zkv coordinator --id c1 --data /var/lib/zkv/c1 --listen 10.0.0.1:7400 --publish 10.0.0.1:7401
-    Example: zkv coordinator --id c2 --data /var/lib/zkv/c2
+    Example: zkv coordinator --id c1 --data /var/lib/zkv/c1 --listen 127.0.0.1:7400 --publish 127.0.0.1:7401
+    Example: zkv coordinator --id c2 --data /var/lib/zkv/c2 --keys node.keys
     --group c1=10.0.0.1:7400/7401,c2=10.0.0.2:7400/7401,c3=10.0.0.3:7400/7401
     """
     members = _group(group)
@@ -112,6 +114,7 @@ def coordinator(
         audit_log=audit_log,
         accept_plain=accept_plain,
         watchdog_s=watchdog,
+        trusted_network=trusted_network,
     )
     check_settings(settings)
     if check:

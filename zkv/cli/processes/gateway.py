@@ -15,6 +15,7 @@ from zkv.cli.processes.process_options import (
     LogFormatOption,
     LogLevelOption,
     SlowOption,
+    TrustedOption,
     WatchdogOption,
     current_log_level,
 )
@@ -22,6 +23,7 @@ from zkv.cli.units import duration_option, size_option
 from zkv.core.protocol.addresses import invalid_listen_address
 from zkv.errors import StartError
 from zkv.server.address_check import check_addresses
+from zkv.server.exposure import exposed, exposure_fault
 from zkv.server.logs import LogFormat, LogLevel, begin_logging
 from zkv.server.memory_limit import allowed_bytes
 from zkv.server.process_group import ALONE, PROCESSES_MAX, Place, join_parent
@@ -120,7 +122,10 @@ AnonymousOption = Annotated[
     bool, typer.Option("--anonymous", help="Serve clients without a login, too, until all programs have passwords.")
 ]
 RequireUsersOption = Annotated[
-    bool, typer.Option("--require-users", help="Refuse all clients until the cluster has a user.")
+    bool,
+    typer.Option(
+        "--require-users", help="Refuse all clients until the cluster has a user, as is the default beyond loopback."
+    ),
 ]
 DrainOption = Annotated[
     float,
@@ -163,6 +168,7 @@ def gateway(
     audit_log: AuditOption = None,
     anonymous: AnonymousOption = False,
     require_users: RequireUsersOption = False,
+    trusted_network: TrustedOption = False,
     workers: WorkersOption = 1,
     cache: CacheOption = None,
     temporary_space: TemporarySpaceOption = None,
@@ -198,6 +204,8 @@ def gateway(
     listeners = _listeners(given, only_free=only_free)
     if workers > 1 and (course or only_free or test_commands):
         raise StartError("--course, --only-free and --test-commands need one process", advice="leave --workers out")
+    if not trusted_network:
+        require_users |= _needs_users(listeners, metrics, anonymous=anonymous)
     if place is ALONE and workers > 1 and not check:
         raise typer.Exit(run_workers(workers, [one for some in listeners.values() for one in some]))
     certificate = _certificate(tls_cert, tls_key)
@@ -215,6 +223,21 @@ def gateway(
     serving = partial(serve, timeout_s=timeout, access_options=access, supervision=supervision, options=options)
     with reloading(partial(current_log_level, context, config, log_level), certificate):
         run(serving(address, listeners, cache=cache, only_free=only_free))
+
+
+def _needs_users(listeners: "dict[str, list[Listener]]", metrics: str, *, anonymous: bool) -> bool:
+    """Return whether other hosts can reach a protocol. Raises StartError if no login could keep them out.
+
+    A cluster without keys cannot have users. Whether one with keys has any is known only once it answers, and can
+    change. So such a gateway starts, and refuses its clients until there is a user.
+    """
+    from zkv.net.keys import PROCESS_KEYS
+
+    addresses = [str(one) for some in listeners.values() for one in some]
+    has_keys, open_by = PROCESS_KEYS.current is not None, "--anonymous" if anonymous else ""
+    if fault := exposure_fault(addresses if has_keys else [*addresses, metrics], has_keys=has_keys, open_by=open_by):
+        raise StartError(fault, advice="docs/operate/security.md explains keys and users")
+    return bool(exposed(addresses))
 
 
 def _check(audit_log: Path | None, metrics: str, listeners: "dict[str, list[Listener]]") -> None:

@@ -20,6 +20,7 @@ from zkv.cli.processes.process_options import (
     MetricsOption,
     PlainOption,
     SlowOption,
+    TrustedOption,
     WatchdogOption,
     check_files,
     check_settings,
@@ -91,6 +92,7 @@ def node(
     keys: KeysOption = None,
     audit_log: AuditOption = None,
     accept_plain: PlainOption = False,
+    trusted_network: TrustedOption = False,
     log_level: LogLevelOption = "info",
     log_format: LogFormatOption = "text",
     slow_request_ms: SlowOption = SLOW_MS,
@@ -100,7 +102,7 @@ def node(
 ) -> None:
     """Run a node until SIGTERM or Ctrl-C.
 
-    Example: zkv node --id n1 --data /var/lib/zkv/n1 --listen 10.0.0.2:7410 --join 10.0.0.1:7400 --zone rack1
+    Example: zkv node --id n1 --data /var/lib/zkv/n1 --listen 10.0.0.2:7410 --join 10.0.0.1:7400 --keys node.keys
     """
     settings = NodeSettings(
         id=id,
@@ -119,6 +121,7 @@ def node(
         audit_log=audit_log,
         accept_plain=accept_plain,
         watchdog_s=watchdog,
+        trusted_network=trusted_network,
     )
     check_settings(settings)
     # Imported here because the library of the storage engine would slow down `zkv --help`.

@@ -8,6 +8,7 @@ import typer
 from zkv.cli.processes.config_file import file_settings, use_config_file
 from zkv.cli.units import duration_option
 from zkv.errors import StartError
+from zkv.server.exposure import TRUST_VARIABLE
 from zkv.server.logs import FORMAT_VARIABLE, LEVEL_VARIABLE, LogFormat, LogLevel, level_named
 from zkv.server.settings import VARIABLES, CoordinatorSettings, EngineName, FlushPlace, NodeSettings
 
@@ -61,6 +62,14 @@ PlainOption = Annotated[
         "--accept-plain",
         envvar=VARIABLES["accept_plain"],
         help="With --keys: also accept connections without keys, until `zkv keys enforce`.",
+    ),
+]
+TrustedOption = Annotated[
+    bool,
+    typer.Option(
+        "--trusted-network",
+        envvar=TRUST_VARIABLE,
+        help="Serve clients without keys or a login beyond loopback: each host that reaches a port has all rights.",
     ),
 ]
 ConfigOption = Annotated[
@@ -117,7 +126,7 @@ def check_files(settings: CoordinatorSettings | NodeSettings) -> None:
     """Raise ZkvError if the process could not use its key file, its audit log or its engine. This only reads."""
     # Imported here because `zkv --help` needs neither ZeroMQ nor the storage engine.
     from zkv.server.audit import check_writable
-    from zkv.server.exposure import use_keys
+    from zkv.server.key_file import use_keys
     from zkv.storage.open_engine import select_kind
 
     use_keys(settings.keys)

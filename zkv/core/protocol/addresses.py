@@ -62,5 +62,5 @@ def _is_host(host: str) -> bool:
 
 def is_loopback(address: str) -> bool:
     """Whether the host of HOST:PORT is "localhost", "[::1]" or in 127.0.0.0/8. Other names are not resolved."""
-    host = address.rpartition(":")[0]
+    host = address.rpartition(":")[0].lower()
     return host in ("localhost", "[::1]") or re.fullmatch(r"127(\.[0-9]+){3}", host) is not None

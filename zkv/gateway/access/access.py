@@ -25,6 +25,9 @@ log = logging.getLogger("zkv")
 READ_S: Final = 0.5  # the interval between two reads of the rules, so that a change takes effect within a second
 _LOOKS: Final = 20  # how often `await_version` checks the rules
 _RESTART: Final = "if that is intended, restart the gateway"
+_FIRST_USER: Final = (
+    "run `zkv user add`; to serve without logins, leave out --require-users, and use loopback or --trusted-network"
+)
 _NO_SECRETS: Final = "the gateway may read the users, but not check their passwords"
 
 
@@ -34,7 +37,7 @@ class AccessOptions(NamedTuple):
     - `certificate`: if it is set, all connections use TLS.
     - `audit`: the log for logins, refusals and administrative commands.
     - `serves_anonymous`: a client without a login may do everything, even if the cluster has users.
-    - `allowed_hosts`: further host names that HTTP clients may use for a loopback address.
+    - `allowed_hosts`: further host names that HTTP clients may use on loopback, or while they need no login.
     - `requires_users`: no client is served until the cluster has had a user.
     """
 
@@ -85,6 +88,11 @@ class Access:
         self.is_cut_off = False  # the last read of the rules got no answer
         if read is not None:
             self._close(Unavailable("the users of the cluster are not read yet", advice="try again"))
+
+    @property
+    def requires_login(self) -> bool:
+        """Whether every client must log in."""
+        return self.has_users and not self.options.serves_anonymous
 
     def require_rules(self) -> None:
         """If the gateway currently serves no client, raise an error with the reason."""
@@ -153,14 +161,14 @@ class Access:
     def use(self, rules: AccessRules) -> None:
         """Decide by these rules from now on, also for open connections.
 
-        If the rules cannot follow the last accepted ones, or lack the users that `--require-users` demands, the gateway
+        If the rules cannot follow the last accepted ones, or lack the users that `requires_users` demands, the gateway
         serves no client instead.
         """
         if objection := _objection(self._accepted.policy, rules.policy):
             self._fail(Unavailable(objection, advice=_RESTART))
             return
         if self.options.requires_users and not rules.has_users:
-            self._fail(Unavailable("the cluster has no user (--require-users)", advice="see `zkv user add`"))
+            self._fail(Unavailable("the cluster has no user", advice=_FIRST_USER))
             return
         is_known = (rules.version, rules.policy.secret) == (self.rules.version, self.rules.policy.secret)
         if is_known and self.failure is None:

@@ -16,7 +16,7 @@ from zkv.gateway.http.call import Call, Failure, Shared
 from zkv.gateway.http.connection import Answer, Handler, Pending
 from zkv.gateway.http.credentials import Credentials
 from zkv.gateway.http.error_responses import members, status_of
-from zkv.gateway.http.host_and_origin_checks import require_local_name, require_own_page
+from zkv.gateway.http.host_and_origin_checks import require_known_host, require_own_page
 from zkv.gateway.http.messages import EVENTS, Request, Response, to_json
 from zkv.gateway.http.reply_budget import SharedBudget
 from zkv.gateway.http.router import Router
@@ -33,7 +33,7 @@ class _Peer:
 
     def __init__(self, router: Router, listener: Listener, access: Access) -> None:
         self.router = router
-        self.is_loopback = is_loopback(str(listener).lower())
+        self.is_loopback = is_loopback(str(listener))
         self.credentials = Credentials(access)
         self.host: bytes | None = None
 
@@ -56,8 +56,8 @@ class Guard:
     def _answer(self, peer: _Peer, request: Request) -> Answer:
         access, headers = self._access, request.headers
         host = headers.get(b"host")
-        if host != peer.host and host is not None and peer.is_loopback:
-            require_local_name(host, access.options.allowed_hosts)
+        if host != peer.host and host is not None and (peer.is_loopback or not access.requires_login):
+            require_known_host(host, access.options.allowed_hosts)
             peer.host = host
         require_own_page(request)
         found = peer.router.find(request)

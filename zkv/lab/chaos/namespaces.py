@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from zkv.lab.chaos.isolation import run, succeeds
 from zkv.lab.chaos.network import CLIENTS, Link
+from zkv.server.exposure import TRUST_VARIABLE
 from zkv.testing.cluster import Place, is_coordinator
 
 _UNUSED_MAC = "02:7a:6b:ff:ff:ff"
@@ -114,7 +115,8 @@ class Namespaces:
     def _place(self, name: str) -> Place:
         host = self._ip(name)
         publish = f"{host}:{_PUBLISH}" if is_coordinator(name) else ""
-        return Place(listen=f"{host}:{_REQUESTS}", publish=publish, within=self._enter_command(name))
+        within = (*self._enter_command(name), "env", f"{TRUST_VARIABLE}=1")  # only this run is in that network
+        return Place(listen=f"{host}:{_REQUESTS}", publish=publish, within=within)
 
     def _enter_command(self, name: str) -> tuple[str, ...]:
         """Return the prefix that runs a command in the namespace of the named process. It is empty for CLIENTS."""

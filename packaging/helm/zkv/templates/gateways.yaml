@@ -53,6 +53,14 @@
             {{- end }}
             # A restarted container skips `first-user`, and its cluster may be a new one.
             - --require-users
+            {{- if $ports.http }}
+            # These names are checked only while clients need no login, as with --anonymous.
+            {{- $service := printf "%s.%s" .Release.Name .Release.Namespace }}
+            {{- range list .Release.Name $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) }}
+            - --allow-host={{ . }}
+            {{- end }}
+            - --allow-host=$(POD_NAME).{{ include "zkv.domain" $role }}
+            {{- end }}
             - --drain={{ $gateway.drainSeconds }}
             - --metrics=0.0.0.0:7490
             {{- include "zkv.extraArgs" $role | indent 12 }}

@@ -345,3 +345,23 @@ def test_keys_of_an_invalidation_do_not_multiply_with_the_defaults() -> None:
     keys = CallKeys(validate_call(lambda a, b=1, c=2, d=3, e=4, f=5, g=6, h=7, i=8: None), "page")
     assert keys.to_invalidate((7,), {}) == [*keys.of_call((7,), {})]
     assert len(keys.to_invalidate((7,), {})) <= 4
+
+
+def test_a_wrapper_that_takes_an_argument_hides_no_default() -> None:
+    def price(item: str, count: int = 1, currency: str = "EUR") -> None: ...
+
+    @wraps(price)
+    def for_user(*args: Any, **kwargs: Any) -> None:
+        price(*args[1:], **kwargs)
+
+    keys = CallKeys(for_user, "price")
+    spellings: list[tuple[tuple[object, ...], dict[str, object]]] = [
+        (("ada", "tea"), {}),
+        (("ada", "tea", 1), {}),
+        (("ada", "tea", 1, "EUR"), {}),
+        (("ada", "tea", 1), {"currency": "EUR"}),
+        (("ada", "tea"), {"count": 1}),
+    ]
+    for call, invalidated in product(spellings, repeat=2):
+        assert set(keys.of_call(*call)) & set(keys.to_invalidate(*invalidated)), (call, invalidated)
+    assert not set(keys.of_call(("ada", "tea", 2), {})) & set(keys.to_invalidate(("ada", "tea", 1), {}))

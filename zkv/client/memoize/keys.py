@@ -55,6 +55,9 @@ class CallKeys:
         self._skipped = [at for at, name in enumerate(certain) if name in self._ignored]
         self._default_texts = {name: text_of(self._defaults[name]) for name in self._defaults.keys() - self._ignored}
         self._default_texts |= {ascii(name): text for name, text in self._default_texts.items()}  # see `_as_spelled`
+        # A wrapper that takes leading arguments for itself passes each other one to an earlier parameter.
+        may_shift = not (declared.is_exact or declared.keeps_positions)
+        self._shifted_defaults = [self._default_texts.get(name) for name in self._positional if may_shift]
 
     def of_call(self, args: tuple[object, ...], kwargs: _Named) -> tuple[bytes, ...]:
         """Return the keys of a call, beginning with that of its result. The call may omit ignored arguments.
@@ -62,7 +65,17 @@ class CallKeys:
         Raises TypeError as the call would, and InvalidRequest for an unstable argument. If only some readings ignore
         that argument, the call may be right but cannot be identified, and `unstored` is among its keys.
         """
-        return self._keys_of(self._needed_readings(args, kwargs), args, kwargs)
+        keys = self._keys_of(self._needed_readings(args, kwargs), args, kwargs)
+        return self._with_shorter(keys, args, kwargs) if self._shifted_defaults else keys
+
+    def _with_shorter(self, keys: tuple[bytes, ...], args: tuple[object, ...], kwargs: _Named) -> tuple[bytes, ...]:
+        """Add the keys of the call without those last arguments that are defaults if a wrapper shifts them."""
+        shorter = args
+        while shorter and (text := text_of(shorter[-1])) and text in self._shifted_defaults[: len(shorter) - 1]:
+            shorter = shorter[:-1]
+            further = self._keys_of(self._readings(len(shorter), *kwargs), shorter, kwargs)
+            keys += tuple([key for key in further if key != self.unstored])
+        return tuple(dict.fromkeys(keys))
 
     def _needed_readings(self, args: tuple[object, ...], kwargs: _Named) -> list[_Reading]:
         readings = self._readings(len(args), *kwargs)
@@ -96,7 +109,8 @@ class CallKeys:
 
     def to_invalidate(self, args: tuple[object, ...], kwargs: _Named) -> list[bytes]:
         """Return the keys of all readings of a call, also of those that `of_call` does not need."""
-        return [key for key in self._keys_of(self._readings(len(args), *kwargs), args, kwargs) if key != self.unstored]
+        keys = self._keys_of(self._readings(len(args), *kwargs), args, kwargs)
+        return [key for key in self._with_shorter(keys, args, kwargs) if key != self.unstored]
 
     def is_of_call(self, key: bytes) -> bool:
         """Whether a key with `prefix` is of this function. The keys of other names or data can begin alike."""

@@ -52,9 +52,9 @@ class GatewayReport(msgspec.Struct, frozen=True):
     clock_ahead_s: float = 0.0  # the error of its machine's clock; 0 while the gateway uses that clock
     other_clocks_ahead_s: dict[str, float] = {}  # of the nodes and coordinators that differ from the gateway's time
     refused_certificate: str = ""  # why the gateway does not use the present files of its certificate
-    key_ids: str | None = None  # see `ProcessKeys.key_ids`
+    key_ids: str = ""  # see `ProcessKeys.key_ids`
     used_up_limits: dict[str, str] = {}  # for each limit that refuses requests: who holds it, and what helps
-    load: list[Load] | None = None  # None: its release neither counts by owner nor applies rate limits
+    load: list[Load] = []
 
     def ports(self) -> dict[str, set[tuple[str, bool]]]:
         """Return the gateway's ports by protocol, each with whether it is on loopback.

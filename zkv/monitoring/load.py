@@ -56,7 +56,7 @@ def read_load(cluster: int) -> Steps[ClusterLoad]:
         found.missing.append("all gateways")
         return found
     for gateway in gateways:
-        if gateway.is_up and gateway.report.load is not None:
+        if gateway.is_up:
             found.loads.extend(gateway.report.load)
         else:
             found.missing.append(f"gateway {gateway.report.name}")

@@ -1,6 +1,6 @@
 """Declares the fields that monitoring reads from the statuses of nodes and coordinators.
 
-Many fields have defaults, because processes of older releases do not send them.
+The defaults stand for a process that does not answer, and for fields that only some roles or states have.
 """
 
 import msgspec

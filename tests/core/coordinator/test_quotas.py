@@ -14,7 +14,6 @@ from zkv.core.protocol.quotas import (
     SetQuota,
     ShardUse,
     TableUse,
-    UpgradedUseReply,
     UseReport,
     WhenFull,
 )
@@ -83,17 +82,6 @@ def test_a_node_of_another_cluster_gets_no_quotas_and_its_sizes_do_not_count() -
     assert (cluster.answers, cluster.coordinator.table_sizes.quotas()[0][1]) == ([], 0)
     cluster.ask(UseReport(1, cluster.state.quotas.version, uses), cluster.nodes["n1"].source)
     assert cluster.coordinator.table_sizes.quotas()[0][1] == 9_000
-
-
-def test_a_reply_says_that_all_nodes_are_upgraded() -> None:
-    cluster = with_table()
-    set_quota(cluster, "shop", 5_000)
-
-    def reply_type() -> type:
-        reply = cluster.coordinator.table_sizes.record(b"n1", UseReport(1, cluster.state.quotas.version, ()))
-        return type(codec.decode_from_coordinator(codec.encode(reply)))
-
-    assert reply_type() is UpgradedUseReply
 
 
 def test_what_cannot_have_a_quota_is_refused() -> None:

@@ -28,6 +28,6 @@ def test_an_administrator_cannot_lift_its_own_limit(cluster: FakeCluster) -> Non
 
 
 def test_clients_and_nodes_get_the_limit(cluster: FakeCluster) -> None:
-    *_, answer = change(cluster, ANN, LIMIT, a.RatesPolicyRequest(4))
+    *_, answer = change(cluster, ANN, LIMIT, a.PolicyRequest(4))
     assert answer.policy.users[0].rate == Rate(5)
     assert cluster.orders_to("a", a.PolicyAnswer)[-1].policy.users[0].rate == Rate(5)

@@ -6,7 +6,7 @@ from tests.core.node.requests import ME
 from tests.core.node.three_nodes import SHARD, Trio
 from tests.core.shard.atomic_groups import atomic_group
 from zkv.core.node.turn_contract import Turn
-from zkv.core.protocol.quotas import Quota, Quotas, TableUse, UpgradedUseReply, UseReply, UseReport, WhenFull
+from zkv.core.protocol.quotas import Quota, Quotas, TableUse, UseReply, UseReport, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation
 from zkv.core.shard.commands import ABOVE_QUOTA, MAJORITY, Put, Reason, Rejected
 from zkv.core.shard.key_layout import SPACE_BYTES
@@ -38,7 +38,7 @@ class Limited(Trio):
         for report in [one for one in turn.coordinator if isinstance(one, UseReport) and not self.is_silent]:
             sums = tuple([TableUse(TableId(1), one.size, one.size * one.can_evict, SHARD) for one in report.shards])
             self.used = sums[0].size if sums else self.used
-            self.machines[name].node.from_coordinator(UpgradedUseReply(report.number, None, sums))
+            self.machines[name].node.from_coordinator(UseReply(report.number, None, sums))
 
     def batch(self, *operations: AtomicOperation):
         first, self._sequence = self._sequence, self._sequence + len(operations)

@@ -10,7 +10,7 @@ from zkv.core.formats.tables import layout_of
 from zkv.core.node.quotas.uncounted_rows import UncountedRows
 from zkv.core.node.stats.exact_count import ExactCount
 from zkv.core.node.turn_contract import Turn
-from zkv.core.protocol.quotas import TableUse, UpgradedUseReply, UseReport, WhenFull
+from zkv.core.protocol.quotas import TableUse, UseReply, UseReport, WhenFull
 from zkv.core.shard.commands import Delete, Put
 from zkv.core.shard.derived.size_sample import SizeSample
 from zkv.core.shard.key_counts import CountKeys, decode_counts
@@ -43,7 +43,7 @@ class Splitting(Limited):
             )
             if name == self.first:
                 self.used, self.report = use.size, report
-            self.machines[name].node.from_coordinator(UpgradedUseReply(report.number, None, (use,)))
+            self.machines[name].node.from_coordinator(UseReply(report.number, None, (use,)))
 
 
 class Recounting(Splitting):

@@ -2,7 +2,6 @@
 
 import sys
 import time
-from contextlib import suppress
 from math import ceil
 from secrets import token_bytes
 from typing import Annotated, Final
@@ -10,16 +9,14 @@ from typing import Annotated, Final
 import typer
 
 from zkv.cli import options as o
-from zkv.cli.render import is_terminal, note, print_json, show_table
+from zkv.cli.render import is_terminal, print_json, show_table
 from zkv.cli.units import duration_option, size_option
 from zkv.client.client import Client
-from zkv.client.runners import run
 from zkv.core.access.changes import find_user, grants_of
 from zkv.core.access.rules import AnyUser, Grant, Right
 from zkv.core.access.scram import SALT_BYTES, Verifier, make_verifier
 from zkv.core.client.users import requests
-from zkv.errors import InvalidRequest, ZkvError
-from zkv.monitoring.gateways import read_gateways
+from zkv.errors import InvalidRequest
 
 user_app = typer.Typer(no_args_is_help=True)
 role_app = typer.Typer(no_args_is_help=True)
@@ -138,10 +135,6 @@ def limit_user(
     request = requests.limit_user(name, requests_per_s, bytes_per_s)
     with o.connected(address, timeout) as client:
         client.ask(request).result()
-        with suppress(ZkvError):  # the limit is set all the same
-            gateways = run(client.ask, read_gateways(client.shard_map().cluster))
-            if older := [one.report.name for one in gateways if one.is_up and one.report.load is None]:
-                note(f"these gateways apply no limit until they are upgraded: {', '.join(older)}")
 
 
 @user_app.command("remove")

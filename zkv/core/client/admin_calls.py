@@ -20,7 +20,6 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import (
     PolicyAnswer,
     PolicyRequest,
-    RatesPolicyRequest,
 )
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
@@ -330,7 +329,7 @@ class AdminCalls:
             self._end(call, errors.NotPossible(what, effect="unknown" if call.maybe_applied else "none"))
             return
         if isinstance(command, PolicyRequest):
-            command = RatesPolicyRequest(0, self._rules.version)
+            command = PolicyRequest(0, self._rules.version)
         elif isinstance(command, m.DropTable):
             command = self._drop_command(call, command, now_ms)
         number = self._new_id()

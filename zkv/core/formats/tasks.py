@@ -108,7 +108,7 @@ class Worker(msgspec.Struct, frozen=True, array_like=True):
     started_ms: int
     schedules: list[str]
     tags: bytes | None = None
-    obeys_pause: bool = False  # workers store True, and nothing reads it
+    unused: bool = False  # Stored rows have this position.
     limits: str = ""  # a digest of the names of its tasks without limits
 
     def may_have(self, tag: str) -> bool:

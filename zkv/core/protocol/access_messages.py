@@ -54,7 +54,7 @@ class PolicyRequest(Message, tag=99, frozen=True, gc=False):
 
 
 class RatesPolicyRequest(PolicyRequest, tag=213, frozen=True, gc=False):
-    """A client's PolicyRequest. The answer includes the rate limits."""
+    """A PolicyRequest under another tag, from a client without `features.PLAIN_POLICY_REQUESTS`."""
 
 
 class PolicyAnswer(Message, tag=100, frozen=True, gc=False):

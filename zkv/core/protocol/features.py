@@ -43,6 +43,15 @@ TUNE_WITHOUT_SPREAD: Final = Feature(10, "settings without the switch `spread`")
 # DropClosedShard, which nodes must then accept for one more release.
 PROMPT_DROPS: Final = Feature(10, "the deletion of a replica without a wait for its commit records")
 
+# Coordinators before it answer a report without ages by UpgradedUseReply. Delete that message.
+PLAIN_USE_REPLIES: Final = Feature(10, "the sums of tables in a plain UseReply")
+
+# Clients before it send RatesPolicyRequest in place of PolicyRequest. Delete that message.
+PLAIN_POLICY_REQUESTS: Final = Feature(10, "the rate limits in the answer to a plain PolicyRequest")
+
+# Clients before it cut no key group unless `SpreadAnswer.is_on` is true. Call that field unused, and keep its position.
+CUTS_UNASKED: Final = Feature(10, "the cut of a key group without the coordinator's permission")
+
 
 def older_coordinator(feature: Feature) -> str:
     """Return why a client does not send a command to a coordinator with a protocol before `feature.since`."""

@@ -138,10 +138,10 @@ class UseReply(Report, tag=144, frozen=True, gc=False):
 
 
 class UpgradedUseReply(UseReply, tag=146, frozen=True, gc=False):
-    """The reply to a report without ages. It has the fields of UseReply under another tag."""
+    """A UseReply under another tag, from a coordinator without `features.PLAIN_USE_REPLIES`."""
 
 
-class WeightedUseReply(UpgradedUseReply, tag=148, frozen=True, gc=False):
+class WeightedUseReply(UseReply, tag=148, frozen=True, gc=False):
     """The reply to a report with ages.
 
     `weights` has the sum of `eviction_weight` for each table whose shards share the excess by it, and not by size.

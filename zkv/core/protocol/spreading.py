@@ -33,7 +33,7 @@ class ShardSize(Message, frozen=True, gc=False):
 
 
 class SpreadAnswer(Message, tag=182, frozen=True, gc=False):
-    """Reply to SpreadRequest. `is_on` is always true.
+    """Reply to SpreadRequest. `is_on` is always true, for clients without `features.CUTS_UNASKED`.
 
     `shards` has the table's shards whose leader has reported a size.
     """

@@ -52,7 +52,6 @@ def task_sources(
             around.wall_ms(),
             schedules,
             tasks.packed_tags(list(by_tag)),
-            obeys_pause=True,
             limits=limits_digest([options for options in known if not options.per_tenant]),
         )
         ttl_ms, time = lease_ms(lease_s), ClusterTime(around)

@@ -16,7 +16,6 @@ from zkv.core.protocol.quotas import (
     Quota,
     ShardUse,
     TableUse,
-    UpgradedUseReply,
     UseReply,
     UseReport,
     WeightedUseReply,
@@ -89,7 +88,7 @@ class TableSizes:
             self._evicting = (quotas.version, {quota.name: quota.max_bytes for quota in quotas.tables if quota.evicts})
         uses = tuple(map(self._use, tables))
         if not ages_ms:
-            return UpgradedUseReply(report.number, None, uses)
+            return UseReply(report.number, None, uses)
         weights = [(table, float(self._weights[table])) for table in tables if self._shares_by_age(table)]
         return WeightedUseReply(report.number, None, uses, tuple(weights))
 

@@ -79,6 +79,7 @@ if TYPE_CHECKING:
     from zkv.client.tasks.task import AsyncTask, Task
     from zkv.client.tenant_directory import AsyncTenants, Tenants
     from zkv.client.tenants.context import TenantBlock
+    from zkv.client.tenants.middleware import ASGITenants, WSGITenants
     from zkv.client.transactions.aio import AsyncTransaction
     from zkv.client.transactions.blocking import Transaction
     from zkv.client.transactions.plain_writes import outside_transaction
@@ -109,6 +110,7 @@ if TYPE_CHECKING:
 __version__ = "0.9.0"
 
 __all__ = [
+    "ASGITenants",
     "AccessDeniedError",
     "AccessRules",
     "App",
@@ -230,6 +232,7 @@ __all__ = [
     "ValueReplaced",
     "ValueWriter",
     "VersionedRow",
+    "WSGITenants",
     "ZkvError",
     "__version__",
     "connect",
@@ -275,6 +278,7 @@ _NAMES: Final = {
     "zkv.client.tasks.selection": ("AsyncJobSelection", "JobSelection"),
     "zkv.client.tasks.task": ("AsyncTask", "Task"),
     "zkv.client.tenants.context": ("TenantBlock",),
+    "zkv.client.tenants.middleware": ("ASGITenants", "WSGITenants"),
     "zkv.client.tenant_directory": ("AsyncTenants", "Tenants"),
     "zkv.client.transactions.blocking": ("Transaction",),
     "zkv.client.transactions.plain_writes": ("outside_transaction",),

@@ -1,6 +1,5 @@
 """An invoicing service in which each customer is a tenant of zkv. See docs/guides/tenants.md."""
 
-import re
 from hashlib import sha256
 from typing import Annotated
 from uuid import UUID
@@ -9,7 +8,7 @@ from fastapi import APIRouter, Depends, FastAPI, Header, HTTPException, Request
 from fastapi.responses import JSONResponse
 from pydantic import BaseModel, Field, PositiveInt
 from starlette.datastructures import Headers
-from starlette.types import ASGIApp, Receive, Scope, Send
+from starlette.types import Scope
 
 import zkv
 
@@ -51,20 +50,12 @@ invoices = app.collection("invoices", Invoice, per_tenant=True, indexes=[zkv.Ind
 sent_mails = app.collection("sent_mails", Mail, per_tenant=True)
 
 
-class InTenant:
-    """Runs each request in the tenant that its header X-Tenant names, or else in none."""
-
-    def __init__(self, app: ASGIApp) -> None:
-        self.inner = app
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        name = Headers(raw=list(scope.get("headers", ()))).get("x-tenant", "")
-        with app.tenant(name if re.match(TENANT_NAME, name) else None):
-            await self.inner(scope, receive, send)
+def tenant_of(scope: Scope) -> str | None:
+    return Headers(scope=scope).get("x-tenant")
 
 
 api = FastAPI(title="Invoicing")
-api.add_middleware(InTenant)
+api.add_middleware(zkv.ASGITenants, of=app, find=tenant_of)
 
 
 def hashed(api_key: str) -> str:

@@ -44,7 +44,7 @@ def test_tenant_sees_only_its_own_invoices(web: TestClient) -> None:
     assert web.get(issue(web, GLOBEX), headers=GLOBEX).json()["number"] == 1
 
 
-@pytest.mark.parametrize(("tenant", "status"), [("globex", 401), ("nobody", 401), ("", 422), ("x" * 300, 422)])
+@pytest.mark.parametrize(("tenant", "status"), [("globex", 401), ("nobody", 401), ("A B", 422), ("x" * 300, 400)])
 def test_key_opens_no_other_tenant(web: TestClient, tenant: str, status: int) -> None:
     assert web.get("/total", headers=ACME | {"X-Tenant": tenant}).status_code == status
 

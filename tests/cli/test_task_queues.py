@@ -127,4 +127,7 @@ def test_jobs_of_tenants_are_listed_and_changed(zkv_client: zkv.Client, capsys: 
     assert queues(f"requeue tasks:default {dead[1]}") == f"requeued {dead[1]}\n"
     assert "no delayed jobs of tenant 'a'" in queues("run-now tasks:default --all --yes --tenant a")
     assert f"discarded {dead[0]}\n" in queues("discard tasks:default --all --yes")
-    assert sorted((job.tenant, job.state) for job in app.jobs()) == [("b c", "delayed"), ("b c", "queued")]
+    assert sorted((job.tenant, job.state) for job in app.jobs(all_tenants=True)) == [
+        ("b c", "delayed"),
+        ("b c", "queued"),
+    ]

@@ -21,12 +21,12 @@ NEW_FIELD = {
     "    is_paid: bool = False\n": "    is_paid: bool = False\n    domain: str | None = None\n",
     "cents=draft.cents)\n": 'cents=draft.cents)\n        invoice.domain = draft.customer.partition("@")[2]\n',
     '[zkv.Index("number", unique=True)]': '[zkv.Index("number", unique=True), "domain"]',
-    "class InTenant:": """@invoices.migration({"domain": None})
+    "def tenant_of(": """@invoices.migration({"domain": None})
 def add_domain(document):
     document["domain"] = document["customer"].partition("@")[2]
 
 
-class InTenant:""",
+def tenant_of(""",
 }
 
 

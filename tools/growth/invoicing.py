@@ -70,7 +70,7 @@ def main() -> int:
         for number, victim in enumerate(islice(cycle(_VICTIMS), options.kills)):
             rounds.run(number, victim)
             print(f"round {number + 1}, killed {victim}", flush=True)
-        wait_until(lambda: not list(app.jobs()), "no job remains", within_s=_WAIT_S)
+        wait_until(lambda: not list(app.jobs(all_tenants=True)), "no job remains", within_s=_WAIT_S)
         for tenant, ids in rounds.issued.items():
             service.check(client, tenant, ids)
         has_all = list(app.tenants) == sorted(rounds.issued)

@@ -19,7 +19,7 @@ from zkv.client.tasks.definitions import AppTasks, Hook
 from zkv.client.tasks.handles import JobHandle
 from zkv.client.tasks.selection import JobSelection, paused_queues, set_paused
 from zkv.client.tenant_directory import Tenants
-from zkv.client.tenants.context import TenantBlock, TenantName, is_per_tenant
+from zkv.client.tenants.context import TenantBlock, TenantName, is_per_tenant, tenant_if_set
 from zkv.client.transactions.blocking import Transaction
 from zkv.core.apps.memoize.entry import MemoPolicy
 from zkv.core.apps.queues.queue import WorkQueue
@@ -133,9 +133,14 @@ class App:
         """Return a block in which the parts that are `per_tenant` are those of one tenant: `with app.tenant("acme"):`.
 
         This sends no request. The first use of such a part raises NoSuchTenant if the tenant does not exist.
-        With None, the block has no tenant, and hides that of the code around it.
+        With None, the block has no tenant, and hides that of the code around it. A task that outlives it has none.
         """
         return TenantBlock(self._name, name)
+
+    def current_tenant(self) -> str | None:
+        """Return the name of the running code's tenant, or else None. This sends no request and never raises."""
+        tenant = tenant_if_set(self._name)
+        return None if tenant is None else tenant.name
 
     def around_job(self, hook: H) -> H:
         """Decorate a generator that gets each RunningJob, and yields once while it runs. It cannot suppress an error.
@@ -150,10 +155,20 @@ class App:
         return JobHandle(self._tasks.task_of(id), id)
 
     def jobs(
-        self, *, task: str | None = None, state: ListedState | None = None, queue: str | None = None
+        self,
+        *,
+        task: str | None = None,
+        state: ListedState | None = None,
+        queue: str | None = None,
+        all_tenants: bool | None = None,
     ) -> JobSelection:
-        """Select jobs to list or change, also of tasks that the code lacks. See docs/guides/jobs.md."""
-        return JobSelection(self._tasks, task, state, queue)
+        """Select jobs to list or change, also of tasks that the code lacks. See docs/guides/jobs.md.
+
+        In a tenant's block, these are the jobs of that tenant. Elsewhere, an app with tenants raises InvalidRequest
+        without `all_tenants`. True selects the shared jobs and those of all tenants, also in a block. False selects the
+        shared jobs, and is refused in a tenant's block.
+        """
+        return JobSelection(self._tasks, task, state, queue, all_tenants)
 
     def pause(self, queue: str) -> None:
         """Keep all workers from claiming the jobs in a queue of tasks, such as "default". Running jobs finish.

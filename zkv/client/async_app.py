@@ -22,7 +22,7 @@ from zkv.client.tasks.definitions import AppTasks, Hook
 from zkv.client.tasks.handles import AsyncJobHandle
 from zkv.client.tasks.selection import AsyncJobSelection, paused_queues, set_paused
 from zkv.client.tenant_directory import AsyncTenants
-from zkv.client.tenants.context import TenantBlock, TenantName, in_tenants_of_call, is_per_tenant
+from zkv.client.tenants.context import TenantBlock, TenantName, in_tenants_of_call, is_per_tenant, tenant_if_set
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.core.apps.memoize.entry import MemoPolicy
 from zkv.core.apps.queues.queue import WorkQueue
@@ -110,6 +110,10 @@ class AsyncApp:
     def tenant(self, name: "TenantName | None") -> TenantBlock:
         return TenantBlock(self._name, name)
 
+    def current_tenant(self) -> str | None:
+        tenant = tenant_if_set(self._name)
+        return None if tenant is None else tenant.name
+
     def around_job(self, hook: H) -> H:
         self._tasks.add_hook(hook)
         return hook
@@ -118,9 +122,14 @@ class AsyncApp:
         return AsyncJobHandle(self._tasks.task_of(id), id)
 
     def jobs(
-        self, *, task: str | None = None, state: ListedState | None = None, queue: str | None = None
+        self,
+        *,
+        task: str | None = None,
+        state: ListedState | None = None,
+        queue: str | None = None,
+        all_tenants: bool | None = None,
     ) -> AsyncJobSelection:
-        return AsyncJobSelection(self._tasks, task, state, queue)
+        return AsyncJobSelection(self._tasks, task, state, queue, all_tenants)
 
     async def pause(self, queue: str) -> None:
         await runners.run_async(self._connection.ask, set_paused(self._tasks, queue, is_paused=True))

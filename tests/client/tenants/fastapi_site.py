@@ -3,7 +3,8 @@
 from collections.abc import AsyncIterator, Iterator
 from contextlib import nullcontext
 
-from fastapi import BackgroundTasks, Depends, FastAPI, Request
+from fastapi import BackgroundTasks, Depends, FastAPI, Request, WebSocket
+from fastapi.requests import HTTPConnection
 from fastapi.responses import PlainTextResponse, StreamingResponse
 
 import zkv
@@ -37,16 +38,7 @@ async def by_function(request: Request, call_next):
         return await call_next(request)
 
 
-class ByClass:
-    def __init__(self, app):
-        self.inner = app
-
-    async def __call__(self, scope, receive, send):
-        with app.tenant(dict(scope.get("headers", ())).get(b"by-class", b"").decode() or None):
-            await self.inner(scope, receive, send)
-
-
-async def by_dependency(request: Request) -> AsyncIterator[None]:
+async def by_dependency(request: HTTPConnection) -> AsyncIterator[None]:
     with block(request.headers.get("by-dependency")):
         yield
 
@@ -56,7 +48,7 @@ def by_thread(name: str) -> Iterator[None]:
         yield
 
 
-site.add_middleware(ByClass)
+site.add_middleware(zkv.ASGITenants, of=app, find=lambda scope: HTTPConnection(scope).headers.get("by-class"))
 site.router.dependencies.append(Depends(by_dependency))
 site.add_exception_handler(zkv.InvalidRequest, lambda _, error: PlainTextResponse(str(error), 400))
 
@@ -108,6 +100,22 @@ async def own_async_stream(name: str):
     return StreamingResponse(rows())
 
 
+@site.websocket("/socket")
+async def echo(socket: WebSocket) -> None:
+    await socket.accept()
+    async for text in socket.iter_text():
+        await socket.send_text(text + await seen_async())
+
+
 @site.post("/thread", dependencies=[Depends(by_thread)])
 def after_thread() -> str:
     return seen()
+
+
+bare = FastAPI(default_response_class=PlainTextResponse, exception_handlers=site.exception_handlers)
+bare.post("/async")(awaited)
+
+
+async def only_if_named(scope, receive, send):
+    with block(HTTPConnection(scope).headers.get("by-class")):
+        await bare(scope, receive, send)

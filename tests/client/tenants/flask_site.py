@@ -1,12 +1,13 @@
 """A site on Flask. Each answer has the names of the tenants whose documents its code has read."""
 
-from flask import Flask, g, request, stream_with_context
+from flask import Flask, request, stream_with_context
 
 import zkv
 
 app = zkv.App("billing", timeout_s=30)
 names = app.collection("names", per_tenant=True)
 site = Flask(__name__)
+site.wsgi_app = zkv.WSGITenants(site.wsgi_app, of=app, find=lambda environ: environ.get("HTTP_BY_CLASS"))
 site.register_error_handler(zkv.InvalidRequest, lambda error: (str(error), 400))
 
 
@@ -17,18 +18,6 @@ def cached() -> str:
 
 def seen() -> str:
     return names.find_one({"_id": 1})["name"]
-
-
-@site.before_request
-def enter_tenant():
-    g.tenant = app.tenant(request.headers.get("by-hooks") or None)
-    g.tenant.__enter__()
-
-
-@site.teardown_request
-def leave_tenant(_):
-    if "tenant" in g:
-        g.tenant.__exit__(None, None, None)
 
 
 @site.post("/plain")

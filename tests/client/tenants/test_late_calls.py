@@ -28,7 +28,7 @@ def test_a_late_enqueue_keeps_the_tenant_of_its_call(app: zkv.App) -> None:
         await app.aio.client.close()
 
     asyncio.run(main())
-    assert [job.tenant for job in app.jobs()] == ["a", "a"]
+    assert [job.tenant for job in app.jobs(all_tenants=True)] == ["a", "a"]
 
 
 def test_a_task_in_a_transaction_keeps_the_tenant_of_within(app: zkv.App) -> None:
@@ -51,7 +51,7 @@ def test_a_task_in_a_transaction_keeps_the_tenant_of_within(app: zkv.App) -> Non
 
     app.transact(queue)
     asyncio.run(main())
-    assert [job.tenant for job in app.jobs()] == ["a", "a"]
+    assert [job.tenant for job in app.jobs(all_tenants=True)] == ["a", "a"]
 
 
 def test_a_late_transaction_keeps_the_tenants_of_its_call(app: zkv.App) -> None:

@@ -12,7 +12,7 @@ import zkv
 from zkv.client import runners
 from zkv.client.migrations import tenants
 from zkv.client.migrations.report import MigrationFinding
-from zkv.client.tenants.context import current_tenant, tenant_if_set
+from zkv.client.tenants.context import tenant_if_set
 
 pytestmark = pytest.mark.cluster
 UNIQUE = [zkv.Index("euros", unique=True)]
@@ -47,7 +47,7 @@ def release(app: Any, indexes: Any = UNIQUE, before: Callable[[str], object] = s
 
     @accounts.migration({"cents": {"$exists": True}})
     def to_euros(document: dict[str, Any]) -> None:
-        before(current_tenant("billing", "the migration").name)
+        before(app.current_tenant())
         document["euros"] = document.pop("cents") // 100
         document["changes"] += 1
 

@@ -115,11 +115,15 @@ def test_the_jobs_of_tenants_are_listed_and_changed(cluster: Cluster, client: zk
     letter, _ = items("dead-letters")
     assert "nobody" in send("item", name=letter["body"], queue=None)["item"]["value"]
     assert send("dead-letters", {"action": "retry", "name": letter["name"], "seen": letter["seen"]})["status"] == 200
-    assert sorted((job.tenant, job.state) for job in app.jobs()) == [("a", "queued"), ("b", "dead"), ("b", "delayed")]
+    assert sorted((job.tenant, job.state) for job in app.jobs(all_tenants=True)) == [
+        ("a", "queued"),
+        ("b", "dead"),
+        ("b", "delayed"),
+    ]
     changed = {"cursor": None}
     while (changed := send("jobs", {"action": "cancel", "cursor": changed["cursor"]}))["cursor"]:
         assert changed["status"] == 200
-    assert [job.state for job in app.jobs()] == ["dead"]
+    assert [job.state for job in app.jobs(all_tenants=True)] == ["dead"]
 
 
 def test_a_job_with_a_large_argument_is_listed_and_changed(cluster: Cluster, client: zkv.Client) -> None:

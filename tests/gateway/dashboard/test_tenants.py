@@ -201,5 +201,5 @@ def test_page_with_10_000_tenants(cluster: Cluster, shop: zkv.App, browser: Any)
     page.find("dialog p", f"of the tenant {SHOWN}")
     page.find("dialog button", "Cancel all").click()
     page.find("dialog p", "Finished: 2 jobs cancelled.")
-    assert [job.tenant for job in shop.jobs()] == [NEIGHBOUR] * 3
+    assert [job.tenant for job in shop.jobs(all_tenants=True)] == [NEIGHBOUR] * 3
     assert (browser.find_elements("tag name", "img"), browser.get_log("browser")) == ([], [])

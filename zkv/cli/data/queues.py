@@ -250,7 +250,7 @@ def jobs(
     with o.connected(address, timeout) as client:
         owner = client.app(of_app)
         with nullcontext() if tenant is None else owner.tenant(tenant):
-            selection = JobSelection(owner._tasks, task, state, queue)
+            selection = JobSelection(owner._tasks, task, state, queue, all_tenants=True if tenant is None else None)
         has_table = apps.TABLE in ShardMap(client.shard_map()).tables_by_name  # the app would create it
         selected = iter(selection if has_table else ())
         found = map(_job_fields, islice(selected, limit))

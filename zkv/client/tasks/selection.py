@@ -7,7 +7,7 @@ from zkv.client.queues.blocking import wall_ms
 from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks.definitions import AppTasks
-from zkv.client.tenants.context import tenant_or_all
+from zkv.client.tenants.coverage import Coverage
 from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.apps.tasks import pauses
@@ -26,7 +26,9 @@ JobProgress: TypeAlias = Callable[[int], object]
 class _Selection:
     """The base of JobSelection and AsyncJobSelection. It keeps the tenant in which it was made."""
 
-    def __init__(self, app: AppTasks, task: str | None, state: str | None, queue: str | None) -> None:
+    def __init__(
+        self, app: AppTasks, task: str | None, state: str | None, queue: str | None, all_tenants: bool | None
+    ) -> None:
         for name in task, queue:
             if not isinstance(name, str | None):
                 raise InvalidRequest(f"task and queue must be names (str), not {name!r}")
@@ -34,17 +36,19 @@ class _Selection:
         self._chosen = JobFilter(task, state)
         self._chosen.states()
         self._queue = queue
-        self._tenant = tenant_or_all(app.name)
+        is_per_tenant = any(one.options.per_tenant for one in app.by_name.values())
+        self._covered = Coverage(app.name, "app.jobs", all_tenants, is_per_tenant=is_per_tenant)
 
     def _queues(self) -> Steps[list[TaskRows]]:
         """Return the queues to read. In a tenant, this also narrows the filter, and raises NoSuchTenant."""
-        app, partition = self._app.name, ""
-        if self._tenant is not None:
-            found = yield from self._tenant.read(KnownTenants())
-            self._chosen, partition = self._chosen._replace(tenant_id=found.record.id), self._tenant.partition
+        app, partition, tenant = self._app.name, "", self._covered.tenant
+        yield from self._covered.confirm()
+        if tenant is not None:
+            found = yield from tenant.read(KnownTenants())
+            self._chosen, partition = self._chosen._replace(tenant_id=found.record.id), tenant.partition
         names = (yield from stored_queues(partition or app)) if self._queue is None else [self._queue]
         queues = [TaskRows(app, name, partition) for name in names]
-        if partition:
+        if not self._covered.is_all:
             return queues
         return [part for parts in (yield from concurrently([*map(parts_of, queues)])) for part in parts]
 
@@ -59,7 +63,7 @@ class _Selection:
 class JobSelection(_Selection):
     """Iterates over ListedJob objects, which it reads in pages. `App.jobs` returns it.
 
-    In a tenant, it has only the jobs of that tenant. Otherwise it has the shared jobs, and those of all tenants.
+    It keeps the tenant in which it was made.
 
     Each method changes the jobs in batches, and returns their number. `progress` gets the number so far.
     After an error, the earlier batches stay committed.

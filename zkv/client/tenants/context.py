@@ -95,17 +95,6 @@ def tenant_if_set(app: str) -> Tenant | None:
     return found if isinstance(found, Tenant) else None
 
 
-def tenant_or_all(app: str) -> Tenant | None:
-    """Return the tenant of the running code, or None for all. Raises InvalidRequest if a block may have been meant."""
-    found = _resolve(app)
-    if isinstance(found, Tenant):
-        return found
-    if found:
-        advice = "open a block here; `with app.tenant(None):` selects all tenants"
-        raise InvalidRequest(f"it is unclear which tenant of app {app} is meant{found}", advice=advice)
-    return None
-
-
 def only(tenant: Tenant | None) -> AbstractContextManager[None]:
     """Return a block with this tenant or with none, which also hides the tenants of other apps."""
     return Using(_ALL_APPS, tenant) if tenant is not None or ENTRIES.get() or _of_generators else _NO_BLOCK

@@ -61,7 +61,8 @@ def test_row_of_a_conflict_is_reserved_at_the_first_attempt_of_the_same_function
         count_reservations(txn)
         txn.increment("hot")
         if len(held) == 1:
-            client.increment("hot")
+            with zkv.outside_transaction():
+                client.increment("hot")
 
     leader = zkv_cluster.leader_of("hot")
     with zkv_cluster.client() as client:
@@ -75,7 +76,8 @@ def test_repeated_report_gets_one_moment_and_delays_no_write(zkv_cluster: Cluste
 
     def report(txn: zkv.Transaction) -> None:
         first = txn.get("debit")
-        client.transact(lambda own: (own.increment("debit"), own.increment("credit")))
+        with zkv.outside_transaction():
+            client.transact(lambda own: (own.increment("debit"), own.increment("credit")))
         seen.append((first, txn.get("credit")))
 
     with zkv_cluster.client() as client:
@@ -87,7 +89,8 @@ def test_repeated_report_gets_one_moment_and_delays_no_write(zkv_cluster: Cluste
 def test_contention_ends_as_conflict_that_names_the_key(zkv_cluster: Cluster) -> None:
     def buy(txn: zkv.Transaction) -> None:
         txn.put("stock", txn.get("stock") or "0")
-        client.increment("stock", timeout_s=2)
+        with zkv.outside_transaction():
+            client.increment("stock", timeout_s=2)
 
     with zkv_cluster.client() as client, pytest.raises(zkv.Conflict, match="key b'stock' of table default") as raised:
         client.transact(buy, timeout_s=0.5)

@@ -34,7 +34,8 @@ def test_tasks_that_buy_from_one_document_need_few_attempts(zkv_cluster: Cluster
 def test_contention_ends_as_conflict_that_names_the_document(zkv_cluster: Cluster) -> None:
     def buy(own: zkv.Database) -> None:
         own.products.update_one({"_id": "ink"}, {"$inc": {"stock": -1}})
-        shop.products.update_one({"_id": "ink"}, {"$inc": {"views": 1}})
+        with zkv.outside_transaction():
+            shop.products.update_one({"_id": "ink"}, {"$inc": {"views": 1}})
 
     with zkv_cluster.client() as client:
         shop = client.documents("starving")

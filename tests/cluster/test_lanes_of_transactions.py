@@ -79,7 +79,8 @@ def test_repeated_transaction_needs_no_router(client: zkv.Client, routed: list[o
     def disturbed(txn: zkv.Transaction) -> None:
         add_to_both(txn)
         if not next(attempts):
-            client.put("a", "10", table="rows")
+            with zkv.outside_transaction():
+                client.put("a", "10", table="rows")
 
     client.transact(disturbed)
     assert (read_both(client), next(attempts), routed) == ([b"11", b"1"], 2, [])

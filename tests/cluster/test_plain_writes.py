@@ -78,7 +78,8 @@ OTHERS = {
 
 async def call(function: Any, *args: Any) -> Any:
     """Call a method of either kind, and begin its result. A blocking one must not run in the event loop."""
-    result = await asyncio.to_thread(function, *args)
+    is_async = "Async" in type(getattr(function, "__self__", function)).__name__
+    result = function(*args) if is_async else await asyncio.to_thread(function, *args)
     if inspect.isgenerator(result):
         return await asyncio.to_thread(next, result)
     if inspect.isasyncgen(result):

@@ -145,7 +145,7 @@ def torn_sum(client: zkv.Client, txn: Transaction) -> int:
     """The sum of two accounts. At the first call, another transaction moves money between the two reads."""
     first = int(txn.get(ACCOUNTS[0], table=TABLE) or 0)
     if first == 100:
-        with client.transaction() as other:
+        with zkv.outside_transaction(), client.transaction() as other:
             other.increment(ACCOUNTS[0], -30, table=TABLE)
             other.increment(ACCOUNTS[1], 30, table=TABLE)
     return first + int(txn.get(ACCOUNTS[1], table=TABLE) or 0)
@@ -237,7 +237,8 @@ def test_function_is_not_repeated_after_its_commit(client: zkv.Client, transact:
 def test_checked_read_after_an_unchecked_one_loses_no_update(client: zkv.Client, transact: Run, read: str) -> None:
     def add_one(txn: Transaction) -> None:
         if txn.get(ACCOUNTS[0], table=TABLE, check=False) == b"100":
-            client.put(ACCOUNTS[0], "500", table=TABLE)
+            with zkv.outside_transaction():
+                client.put(ACCOUNTS[0], "500", table=TABLE)
         if read == "scan":
             txn.scan(table=TABLE)
         txn.put(ACCOUNTS[0], str(int(txn.get(ACCOUNTS[0], table=TABLE) or 0) + 1), table=TABLE)
@@ -277,7 +278,8 @@ def test_condition_that_failed_after_a_change_of_the_read_is_repeated(
             txn.get(ACCOUNTS[0], table=TABLE)
             assert not txn.has_conflict()
         if number == 1 and is_overtaken:
-            client.transact(lambda other: order(other, is_overtaken=False))
+            with zkv.outside_transaction():
+                client.transact(lambda other: order(other, is_overtaken=False))
             assert client.get("order/1", table=TABLE) == b""  # its row is not locked any more
         txn.increment("number")
         txn.put(f"order/{number}", "", table=TABLE, if_absent=True)

@@ -97,7 +97,8 @@ def test_transaction_is_repeated_after_a_conflict(client: Any, other: zkv.Client
     def double(txn: Any) -> dict[bytes, bytes | None]:
         seen.append(txn.get(key, table=TABLE))
         if len(seen) == 1:
-            other.put(key, "4", table=TABLE)
+            with zkv.outside_transaction():
+                other.put(key, "4", table=TABLE)
             assert txn.has_conflict()
         txn.put(key, str(2 * int(seen[-1] or 0)), table=TABLE)
         txn.increment("z" + key, table=TABLE, ttl_s=MINUTE)

@@ -65,9 +65,10 @@ def test_look_ups_beside_a_writer_grow_linearly_and_write_no_log_entry(
         cost["attempts"] += 1
         for number in range(count):
             if is_absent := number % 10 == 0:
-                await shop.products.insert_one({"_id": -1, "sku": -1})
-                await shop.products.update_one({"_id": -1}, {"$inc": {"sku": -1}})
-                await shop.products.delete_one({"_id": -1})
+                with zkv.outside_transaction():
+                    await shop.products.insert_one({"_id": -1, "sku": -1})
+                    await shop.products.update_one({"_id": -1}, {"$inc": {"sku": -1}})
+                    await shop.products.delete_one({"_id": -1})
             before, entries = cluster.counts.copy(), len(batches)
             assert (await own.products.find_one({field: number + is_absent / 2}) is None) == is_absent
             cost.update(cluster.counts - before, entries=len(batches) - entries)

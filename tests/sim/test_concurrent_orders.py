@@ -43,7 +43,8 @@ def test_order_needs_one_commit_unless_its_own_row_changes(repeated: int, is_cac
             await mail.put(number, txn=txn)
             if number in outdated:
                 outdated.remove(number)
-                await client.put(key, "changed")
+                with zkv.outside_transaction():
+                    await client.put(key, "changed")
 
         async def call(number: int) -> None:
             await pass_time(number * 0.07)

@@ -12,7 +12,8 @@ app = zkv.App("endless", timeout_s=30)
 
 
 def is_first() -> bool:
-    app.client.increment("begun")
+    with zkv.outside_transaction():
+        app.client.increment("begun")
     return zkv.current_job().attempt == 1
 
 

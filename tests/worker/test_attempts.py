@@ -179,7 +179,8 @@ def test_conflict_repeats_the_function_with_its_first_arguments(app: zkv.App) ->
     @app.task
     def book(txn: zkv.Transaction, items: list[int]) -> int:
         if txn.get("stock") is None:
-            app.client.put("stock", "1")
+            with zkv.outside_transaction():
+                app.client.put("stock", "1")
         return items.pop()
 
     job = book.enqueue([1, 2])

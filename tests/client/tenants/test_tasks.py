@@ -47,8 +47,9 @@ def test_a_job_stores_nothing_after_its_tenant_was_replaced(app: zkv.App, caplog
     @app.task(per_tenant=True)
     def late(txn: zkv.Transaction) -> int:
         shared.within(txn).insert_one({})
-        app.tenants.drop("a")
-        app.tenants.create("a")
+        with zkv.outside_transaction():
+            app.tenants.drop("a")
+            app.tenants.create("a")
         return 1
 
     with app.tenant("a"):

@@ -54,7 +54,8 @@ def test_hot_read_is_not_returned_beside_an_outdated_one(site: Site, earlier: di
     def interfere(moment: str, where: dict[str, object], field: str) -> None:
         if moment in pending:
             pending.clear()
-            app.shop.users.update_many(where, {"$inc": {field: 1}})
+            with zkv.outside_transaction():
+                app.shop.users.update_many(where, {"$inc": {field: 1}})
 
     def visit(shop: zkv.Database) -> None:
         shop.users.find_one({"_id": 3})
@@ -98,7 +99,8 @@ def test_no_attempt_counts_its_insert_beside_that_of_another_client(
             seats.within(txn).insert_one({field: 2})
         seats.within(txn).find_one({"_id": 1})
         if len(attempts) == 1:
-            seats.insert_one({field: 2})
+            with zkv.outside_transaction():
+                seats.insert_one({field: 2})
         counts.append(seats.within(txn).count_documents({}))
         if ending == "cancel":
             txn.cancel()
@@ -123,7 +125,8 @@ def test_each_assumed_key_counts_as_read(site: Site, inserts: int, monkeypatch: 
                 seats.within(txn).insert_one({"code": code})
         seats.within(txn).find_one({"_id": 1})
         if len(attempts) == 1:
-            seats.insert_one({"code": 8})
+            with zkv.outside_transaction():
+                seats.insert_one({"code": 8})
         found.append(len(seats.within(txn).find({"code": 8}, hint="_id_").to_list()))
 
     app.transact(book)

@@ -32,7 +32,8 @@ def test_conflict_of_one_function_lets_no_other_one_reserve(wrap: Callable[..., 
     def pay(shop: zkv.Database) -> None:
         shop.accounts.update_one({"_id": 1}, {"$inc": {"money": 1}})
         if rivals:
-            app.shop.accounts.update_one({"_id": rivals.pop()}, {"$inc": {"money": 1}})
+            with zkv.outside_transaction():
+                app.shop.accounts.update_one({"_id": rivals.pop()}, {"$inc": {"money": 1}})
 
     def look(shop: zkv.Database) -> None:
         shop.accounts.find_one({"_id": 1})
@@ -63,7 +64,8 @@ def test_hot_read_is_reserved_only_while_that_helps(second: str, monkeypatch: py
         if shop.accounts.find_one({"_id": number}) == {"_id": number}:
             now_s[0] += 3 if number == 1 else 0
             if way == "writes outside":
-                app.shop.accounts.update_one({"_id": number}, {"$set": {"money": 0}})
+                with zkv.outside_transaction():
+                    app.shop.accounts.update_one({"_id": number}, {"$set": {"money": 0}})
         if way != "reads":
             shop.accounts.update_one({"_id": 3 if way == "writes another" else number}, {"$inc": {"money": 1}})
 

@@ -93,7 +93,8 @@ def test_concurrent_duplicate_is_reported_by_the_second_attempt(app: Application
 
     def order(txn: zkv.Transaction) -> None:
         app.order(txn, code=1)
-        app.shop.orders.insert_one(others.pop())
+        with zkv.outside_transaction():
+            app.shop.orders.insert_one(others.pop())
 
     with pytest.raises(zkv.DocumentError, match="E11000"):
         app.transact(order)
@@ -112,7 +113,8 @@ def test_no_outcome_rests_on_a_part_of_another_transaction(app: Application, end
         ][::step]
         earlier = first()
         if not seen:
-            app.transact(app.order)
+            with zkv.outside_transaction():
+                app.transact(app.order)
         seen.append((earlier, second()))
         if ending == "raise":
             raise LookupError
@@ -132,7 +134,8 @@ def test_rows_that_were_read_ahead_are_checked_if_documents_join(app: Applicatio
     def audit(txn: zkv.Transaction) -> tuple[int, int]:
         row, attempt = int(txn.get(app.name, table=ROWS) or 0), next(attempts)
         if attempt < 2:
-            app.transact(app.order)
+            with zkv.outside_transaction():
+                app.transact(app.order)
         return row, attempt and app.shop.within(txn).orders.count_documents({})
 
     assert app.transact(audit) == (2, 2)
@@ -219,7 +222,8 @@ def test_absence_is_checked_before_the_first_document_of_a_cluster(read: Callabl
 def test_caught_conflict_repeats_the_function(app: Application, instead: Exception | None) -> None:
     def change(shop: zkv.Database) -> None:
         if shop.orders.find_one({"_id": 1}) is None:
-            app.shop.orders.insert_one({"_id": 1})
+            with zkv.outside_transaction():
+                app.shop.orders.insert_one({"_id": 1})
         try:
             shop.orders.insert_one({"seen": shop.orders.count_documents({})})
         except zkv.Conflict:
@@ -233,7 +237,8 @@ def test_caught_conflict_repeats_the_function(app: Application, instead: Excepti
 def test_database_raises_write_conflict_at_its_timeout(app: Application) -> None:
     def change(shop: zkv.Database) -> None:
         shop.orders.insert_one({"seen": shop.orders.count_documents({})})
-        app.shop.orders.insert_one({})
+        with zkv.outside_transaction():
+            app.shop.orders.insert_one({})
 
     with pytest.raises(zkv.DocumentError) as raised:
         app.shop.transact(change, timeout_s=0.001)

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+import zkv
 from tests.documents.store.memory import MemoryStore
 from zkv import connect, connect_async
 from zkv.cli import main as cli_main
@@ -128,8 +129,9 @@ def test_transaction_is_repeated_if_it_would_see_a_part_of_another(address: str)
         first = bank.accounts.find({"kind": "cash"}).to_list()
         if transfers:
             amount = transfers.pop()
-            shop.accounts.update_many({}, {"$inc": {"money": -amount}})
-            shop.savings.update_one({"_id": 1}, {"$inc": {"money": amount}})
+            with zkv.outside_transaction():
+                shop.accounts.update_many({}, {"$inc": {"money": -amount}})
+                shop.savings.update_one({"_id": 1}, {"$inc": {"money": amount}})
         try:
             second = bank.savings.find().to_list()
         except DocumentError as error:

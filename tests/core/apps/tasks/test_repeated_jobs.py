@@ -21,10 +21,12 @@ def test_other_jobs_of_a_limited_task_commit_during_a_repetition(site: TaskSite)
         attempts[number] += 1
         app.shop.orders.within(txn).update_one({"_id": number}, {"$set": {"shipped": True}})
         if (number, attempts[0]) == (0, 1):
-            app.shop.orders.update_one({"_id": 0}, {"$set": {"note": "ring twice"}})
+            with zkv.outside_transaction():
+                app.shop.orders.update_one({"_id": 0}, {"$set": {"note": "ring twice"}})
         elif (number, attempts[0]) == (0, 2):
-            app.transact(partial(ship, 1))
-            app.transact(partial(ship, 2))
+            with zkv.outside_transaction():
+                app.transact(partial(ship, 1))
+                app.transact(partial(ship, 2))
         site.jobs(SHIP).acknowledge(jobs[number], None, txn._buffer)
 
     app.transact(partial(ship, 0))

@@ -38,7 +38,8 @@ def check_attempts(transact: Callable[..., Any], users: zkv.Collection, names: t
     def read_both(txn: zkv.Transaction) -> None:
         attempts.append([first(users.within(txn))])
         if len(attempts) == 1:
-            transact(change)
+            with zkv.outside_transaction():
+                transact(change)
         attempts[-1].append(second(users.within(txn)))
 
     before = first(users)

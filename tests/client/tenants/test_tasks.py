@@ -57,7 +57,7 @@ def test_a_job_stores_nothing_after_its_tenant_was_replaced(app: zkv.App, caplog
     with pytest.raises(zkv.NoSuchTenant):
         run_jobs(app)
     assert f"job {job.id}@a of task late has failed" in caplog.text
-    assert (shared.count_documents({}), list(app.jobs()), run_jobs(app)) == (0, [], 0)
+    assert (shared.count_documents({}), list(app.jobs(all_tenants=True)), run_jobs(app)) == (0, [], 0)
     for call in job.status, job.cancel, job.result:
         with pytest.raises(zkv.NoSuchTenant):
             call()
@@ -71,15 +71,49 @@ def test_a_selection_has_the_jobs_of_its_tenant_or_all(app: zkv.App) -> None:
     for name in "ab":
         with app.tenant(name):
             ids[name], own = mail.using(delay_s=60).enqueue().id, app.jobs()
-    assert {job.tenant: job.id for job in app.jobs()} == ids
-    assert sorted(job.tenant for job in app.jobs(task="mail", state="delayed")) == ["a", "b"]
-    assert ([job.tenant for job in own], own.cancel(), app.jobs().run_now()) == (["b"], 1, 1)
+    assert {job.tenant: job.id for job in app.jobs(all_tenants=True)} == ids
+    assert sorted(job.tenant for job in app.jobs(task="mail", state="delayed", all_tenants=True)) == ["a", "b"]
+    assert ([job.tenant for job in own], own.cancel(), app.jobs(all_tenants=True).run_now()) == (["b"], 1, 1)
     app.pause("default")
     assert (run_jobs(app), app.paused_queues()) == (0, ["default"])
     app.resume("default")
     assert run_jobs(app) == 2
     with app.tenant("nobody"), pytest.raises(zkv.NoSuchTenant):
         list(app.jobs())
+
+
+def test_no_tenant_never_means_all_tenants(app: zkv.App) -> None:
+    mail, shared = app.task(name="mail", per_tenant=True)(lambda: None), app.task(name="shared")(lambda: None)
+    script = app.client.app("billing")  # it declares nothing
+    shared.enqueue()
+    with app.tenant("a"):
+        mail.enqueue()
+        assert len(list(app.jobs(all_tenants=True))) == 2
+        with pytest.raises(zkv.InvalidRequest, match="could mean that tenant or what is shared"):
+            app.jobs(all_tenants=False)
+    for call in app.jobs, lambda: list(script.jobs()), script.jobs().cancel:
+        with app.tenant(None), pytest.raises(zkv.InvalidRequest, match=r"write `app.jobs\(all_tenants=True\)`"):
+            call()
+    with pytest.raises(zkv.InvalidRequest, match="True or False"):
+        app.jobs(all_tenants="no")  # type: ignore[arg-type]
+    assert script.jobs(all_tenants=False).cancel() == 1
+    assert [job.tenant for job in script.jobs(all_tenants=True)] == ["a"]
+    assert list(app.client.app("without_tenants").jobs()) == []
+
+
+def test_code_learns_its_tenant(app: zkv.App) -> None:
+    own = app.memoize(ttl_s=60, name="own", per_tenant=True)(lambda: app.current_tenant())
+    shared = app.memoize(ttl_s=60, name="shared")(lambda: app.current_tenant())
+
+    @app.task(per_tenant=True)
+    def name() -> str | None:
+        return app.aio.current_tenant()
+
+    with app.tenant("a"):
+        job = name.enqueue()
+        assert (app.current_tenant(), own(), shared()) == ("a", "a", None)
+    run_jobs(app)
+    assert (job.result(), app.current_tenant()) == ("a", None)
 
 
 def test_asyncio(app: zkv.App) -> None:
@@ -113,8 +147,7 @@ def test_a_task_of_an_uncertain_tenant_does_not_select_the_jobs_of_all(app: zkv.
     async def select() -> int:
         with pytest.raises(zkv.InvalidRequest, match="a block in a generator"):
             app.jobs()
-        with app.tenant(None):
-            return len(list(app.jobs()))
+        return len(list(app.jobs(all_tenants=True)))
 
     async def stream() -> AsyncIterator[int]:
         with app.tenant("a"):

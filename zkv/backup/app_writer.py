@@ -108,6 +108,8 @@ class AppWriter:
         for app in self._saved:
             if self._client.get(upkeep.app_key(app.name), table=apps.TABLE) is not None:
                 self._clear_partitions(app, renew)
+            records = upkeep.app_key(app.name)  # the restored collections show anew which names are per tenant
+            self._client.delete_range(start=records + b"\0", end=after_prefix(records), table=apps.TABLE)
             prefix, leases = apps.app_prefix(app.name), tenants.catalogue_prefix(app.name)
             for start, end in ((prefix, leases), (after_prefix(leases), after_prefix(prefix))):
                 self._client.delete_range(start=start, end=end, table=apps.TABLE)

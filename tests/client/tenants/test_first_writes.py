@@ -13,6 +13,7 @@ from uuid import UUID, uuid4
 import pytest
 
 import zkv
+from zkv.documents.store.catalogue import placements
 from zkv.testing.single_node import SingleNode
 
 pytestmark = pytest.mark.cluster
@@ -76,6 +77,10 @@ def test_a_new_tenant_with_five_collections_is_cheap(quiet_node, request, monkey
     request.addfinalizer(app.client.close)
     app.tenants.create("first")
     collections = [app.collection(name, Invoice, per_tenant=True, indexes=INDEXES) for name in "abcde"]
+    monkeypatch.setattr(placements, "TRUSTED_MS", 10**9)
+    with app.tenant("first"):
+        for one in collections:
+            one.insert_one(Invoice(1))  # records the placement
 
     def write(txn: zkv.Transaction) -> None:
         if way == "signup":

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from zkv.cli import options as o
-from zkv.cli.data.tenant_adoption import adopt
+from zkv.cli.data.tenant_adoption import adopt, share
 from zkv.cli.render import human_bytes, note, on_one_line, print_json, show_fields, show_rows
 from zkv.client.runners import run
 from zkv.client.tenants.context import name_text
@@ -167,6 +167,7 @@ def release_jobs(
 
 
 app.command()(adopt)
+app.command()(share)
 
 
 def _tenant(of_app: str, name: str) -> Tenant:

@@ -106,6 +106,8 @@ class Scope(NamedTuple, Generic[A]):
     def store(self) -> DocumentStore:
         """Return the store for an operation that begins now. Raises InvalidRequest if the transaction has ended."""
         store = self.client_store() if self.buffer is None else join(self.buffer, self.client_store()).store
+        if self.per_tenant is not None:
+            store = store.of_app
         if self.joins is not None:
             store = store.joining(self.joins.database_of)
         return store if self.tenant is None else store.in_tenant(self.tenant)
@@ -119,7 +121,8 @@ class Scope(NamedTuple, Generic[A]):
 
     def outer_store(self) -> DocumentStore:
         """Return the store for an operation that is no part of the transaction, if there is one."""
-        return self.client_store() if self.tenant is None else self.client_store().in_tenant(self.tenant)
+        store = self.client_store() if self.per_tenant is None else self.client_store().of_app
+        return store if self.tenant is None else store.in_tenant(self.tenant)
 
     def in_this_process(self) -> "Scope[A]":
         """Return a copy of the scope that raises Forked in a forked child. Cursors use it."""

@@ -18,6 +18,7 @@ from bson.binary import UUID_SUBTYPE
 from zkv import limits
 from zkv.client.client import Client
 from zkv.client.documents.blocking import run
+from zkv.client.migrations.placements import adopted_at, read_writes, record_adoption
 from zkv.client.migrations.report import Progress
 from zkv.client.tenants.context import name_text
 from zkv.core.apps.tenants.tenant import Tenant
@@ -26,6 +27,7 @@ from zkv.documents.collation.scopes import run_in
 from zkv.documents.errors import Code
 from zkv.documents.scalars.types import shown
 from zkv.documents.store.catalogue.catalogue import read_rows
+from zkv.documents.store.catalogue.placements import COPYING
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.first_writes import create_like
 from zkv.documents.store.indexes.declared import rule_fingerprint
@@ -79,6 +81,8 @@ def adopt(client: Client, app: str, collections: Sequence[str], field: str, prog
             for one in copies:
                 one.compare(existing)
             effect = "unknown"
+            for one in copies:
+                one.record(is_complete=False)
             adoption.each(adoption.app.tenants.create, sorted(adoption.values.keys() - set(existing)))
             results = [one.copy() for one in copies]
         except ZkvError as error:
@@ -87,6 +91,8 @@ def adopt(client: Client, app: str, collections: Sequence[str], field: str, prog
             raise error.with_effect(effect) from error.__cause__
         for one in copies:
             one.require_unchanged(effect)
+        for one in copies:
+            one.record(is_complete=True)
     return results
 
 
@@ -152,6 +158,7 @@ class _Copy:
             raise NotPossible(f"an index of {name} is being built", advice="wait for that, or drop it", effect="none")
         self._source = source
         self._markers = self._read_markers()
+        self._writes = adoption.run(read_writes(source))
         self._expected: dict[str, _Checksum] = defaultdict(_Checksum)
         self._missing: set[str] = set()
 
@@ -204,6 +211,9 @@ class _Copy:
                 what = f"the copy of {self._name} in the tenant {name!r} differs from its source"
                 raise NotPossible(what, advice=self._stop_writers())
         return Adopted(self._name, self._total(), len(self._expected), copied)
+
+    def record(self, *, is_complete: bool) -> None:
+        self._adoption.run(record_adoption(self._namespace, adopted_at(self._writes) if is_complete else COPYING))
 
     def require_unchanged(self, effect: Effect) -> None:
         current = self._adoption.run(self._adoption.store.current(self._namespace))

@@ -18,6 +18,7 @@ class MigrationFinding:
 
     - `kind`: "migration", "form", "index" or "schedule"; for a problem "failed", "invalid", "duplicates" or "jobs".
       "weakened" is a problem or a warning about a unique rule or a search. "task" is a task that cannot be used.
+      "placement" is a step or a problem about whether a collection is `per_tenant`.
     - `subject`: the collection or task. `what`: the step or the problem.
     - `count` of the documents or jobs, and up to five of their ids as `examples`. `detail` is about the first.
     - `tenants`: the names of all tenants with this finding. `examples` and `detail` are from the first of them.

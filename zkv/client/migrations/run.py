@@ -1,10 +1,11 @@
-"""The steps of `app.migrate()`: documents, then cached results, then indexes, then the tenants, and then schedules.
+"""The steps of `app.migrate()`: placements, documents, cached results, indexes, the tenants, and then schedules.
 
 The documents come before the indexes, because a migration can remove the duplicates that a unique index would refuse.
 """
 
 from zkv.client.migrations.collections import CollectionRun
 from zkv.client.migrations.declarations import Declarations
+from zkv.client.migrations.placements import PlacementsRun
 from zkv.client.migrations.queues import migrate_queues
 from zkv.client.migrations.report import MigrationReport, Progress
 from zkv.client.migrations.tenants import TenantsRun, inside
@@ -32,6 +33,9 @@ def migrate(
         refuse_plain_write(tasks.client.ask)
     app, report, collections = tasks.name, MigrationReport(check), declared.collections()
     progress = progress or (lambda *_: None)
+    placements = PlacementsRun(store, app, report, changes=not check and tenant is None)
+    for name in (yield from placements.misplaced(declared.per_tenant)):
+        collections.pop(name, None)
     of_tenants = TenantsRun(store, app, collections, report, progress, prune=prune)
     if tenant is None:
         shared = {name: one for name, one in collections.items() if not one.per_tenant}

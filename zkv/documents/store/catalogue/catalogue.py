@@ -27,6 +27,7 @@ from zkv.documents.store.catalogue.access_rights import ALL, Authority
 from zkv.documents.store.catalogue.collection_cache import CollectionCache, InheritedCache
 from zkv.documents.store.catalogue.index_library_versions import id_index
 from zkv.documents.store.catalogue.name_rules import check_database, check_name, check_new_name, is_temporary
+from zkv.documents.store.catalogue.placements import Placements
 from zkv.documents.store.catalogue.reads import has_index_row, listed_names, read_collection, read_row
 from zkv.documents.store.catalogue.reads import incomplete as incomplete
 from zkv.documents.store.catalogue.reads import name_in as name_in
@@ -79,10 +80,13 @@ class Catalogue:
 
     Invariants: the cache is a hint, and never holds the absence of a collection. Each change of a collection requires
     the versions of its index rows. A method raises AccessDeniedError if `authority` lacks the right. `clock` gives the
-    stamps for change streams.
+    stamps for change streams. Only the handles of apps have `placements`.
     """
 
-    __slots__ = ("_collections", "_environment", "_requirements", "authority", "clock", "last_read", "tenancy")
+    __slots__ = (
+        *("_collections", "_environment", "_requirements"),
+        *("authority", "clock", "last_read", "placements", "tenancy"),
+    )
 
     def __init__(
         self,
@@ -90,7 +94,9 @@ class Catalogue:
         authority: Authority,
         clock: Clock | None = None,
         tenancy: Tenancy = NO_TENANCY,
+        placements: Placements | None = None,
     ) -> None:
+        self.placements = placements
         self.authority = authority
         self.clock = clock or Clock()
         self.tenancy = tenancy
@@ -101,7 +107,7 @@ class Catalogue:
 
     def acting_for(self, authority: Authority) -> "Catalogue":
         """Return a catalogue that shares this one's cache, but checks the rights of `authority`."""
-        catalogue = Catalogue(self._environment, authority, self.clock, self.tenancy)
+        catalogue = Catalogue(self._environment, authority, self.clock, self.tenancy, self.placements)
         catalogue._collections, catalogue._requirements = self._collections, self._requirements
         return catalogue
 
@@ -113,7 +119,7 @@ class Catalogue:
 
     def copy(self) -> "Catalogue":
         """Return a catalogue with its own cache, for a transaction or snapshot, which can see other collections."""
-        copy = Catalogue(self._environment, self.authority, self.clock, self.tenancy)
+        copy = Catalogue(self._environment, self.authority, self.clock, self.tenancy, self.placements)
         copy._collections = InheritedCache(self._collections)
         return copy
 
@@ -122,7 +128,7 @@ class Catalogue:
 
         It starts with an empty cache. So no write of the command can use a state that `requirement` has not accepted.
         """
-        catalogue = Catalogue(self._environment, self.authority, self.clock, self.tenancy)
+        catalogue = Catalogue(self._environment, self.authority, self.clock, self.tenancy, self.placements)
         catalogue._requirements = {**self._requirements, namespace: requirement}
         return catalogue
 
@@ -160,7 +166,8 @@ class Catalogue:
                 return known
         check_name(namespace)
         self.forget(namespace)
-        found = yield from read_collection(namespace, self.tenancy)
+        read = read_collection if self.placements is None else self.placements.read
+        found = yield from read(namespace, self.tenancy)
         if namespace in self._requirements:
             self._requirements[namespace](found)
         if found is not None:
@@ -456,11 +463,15 @@ class Catalogue:
             put = PutIf(name_key(*new.namespace), encode_name_row(new), 0)
             gain = yield from reused_names.gain_rows(new, new.namespace, None, self.stamp())
             checks = [*site.checks, *unused_id_checks(new.id)]
+            if self.placements is not None:
+                checks += yield from self.placements.before_creation(namespace)
             work = due_records.of_work(new) if is_temporary(namespace) else []
             if (yield from self.write([put, *checks, *_root_marks(new), *gain, *index_rows(new), *work])):
                 return True
             if (yield from read_row(put.key)) is not None:
                 return False
+            if self.placements is not None:  # it raises if the tenants have got the name
+                yield from self.without_view(namespace)
 
     def _noted(self, collection: Collection, some: Sequence[collection_event_notes.Note]) -> list[AtomicOperation]:
         return [collection_event_notes.collection_notes(collection, some, self.stamp())] if some else []

@@ -82,15 +82,18 @@ def has_index_row(collection: Collection) -> Steps[bool]:
     return False
 
 
-def read_collection(namespace: Namespace, tenancy: Tenancy) -> Steps[Collection | None]:
+def read_collection(
+    namespace: Namespace, tenancy: Tenancy, further: dict[bytes, Row | None] | None = None
+) -> Steps[Collection | None]:
     """Read the name's row, the index rows, and the name's row again, to detect a rename in between.
 
     The row of the former collections is read even if the name is absent. By that row, a transaction notices a
-    collection that has come and gone.
+    collection that has come and gone. The keys of `further` are read with the name's row, and get their rows.
     """
-    key = name_key(*namespace)
-    of_name = [key, former_key(*namespace), *tenancy.keys(namespace.database)]
+    key, further = name_key(*namespace), further or {}
+    of_name = [key, former_key(*namespace), *tenancy.keys(namespace.database), *further]
     again = yield from read_rows(of_name)
+    further |= {one: again[one] for one in further}
     name_row = again[key]
     for _ in range(limits.ATTEMPTS_MAX):
         tenancy.site(namespace.database, again)
@@ -102,6 +105,7 @@ def read_collection(namespace: Namespace, tenancy: Tenancy) -> Steps[Collection 
         again = yield from _read_state(collection, of_name)
         rows = [row for row in map(again.get, index_row_keys(collection.roots)) if row is not None]
         before, name_row, former = name_row, again[key], again[former_key(*namespace)]
+        further |= {one: again[one] for one in further}
         if name_row != before:
             continue
         if len(rows) < len(collection.prefixes):

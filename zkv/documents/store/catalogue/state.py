@@ -14,6 +14,7 @@ from zkv.documents.store.catalogue.eviction import trim
 from zkv.documents.store.catalogue.forms import Form, WantedGuard
 from zkv.documents.store.catalogue.index_usage import Reads
 from zkv.documents.store.catalogue.known_declarations import KnownDeclarations
+from zkv.documents.store.catalogue.placements import KnownPlacements
 from zkv.documents.store.catalogue.plan_cache import RecentPlans
 from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentConflicts, RecentDocuments, RecentEntries
 from zkv.documents.store.catalogue.recent_duplicates import RecentDuplicates
@@ -59,6 +60,7 @@ class StoreState(NamedTuple):
     duplicates: RecentDuplicates
     garbage: deque[bytes]  # the latest prefixes that this client has dropped
     declarations: dict[Namespace, KnownDeclarations]
+    placements: KnownPlacements
     # Builds are in a layer above queries.
     build_guard_index: Callable[["StoreState", Namespace, Form, Sequence[WantedGuard]], Steps[bool]]
     allow_nulls: Callable[["StoreState", Collection, Index], Steps[None]]  # see `index_builds.optional_fields`

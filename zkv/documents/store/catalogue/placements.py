@@ -1,0 +1,206 @@
+"""Keeps each collection of an app either shared or per tenant, whatever its programs declare (rule 110).
+
+A name is shared while the app has a shared collection with it. A name that tenants have needs the row `record_key`,
+because nobody can ask all tenants. That row lies beside the shared name row, so one request reads both, and each of
+the two is created only while the other one is absent. Drivers, restores and older programs write no record, so a name
+without either row is looked for among the first tenants of each partition.
+
+Only the handles of apps follow these rules, and only when they read a name row or create one.
+"""
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from zkv.core.client.concurrent_steps import concurrently
+from zkv.core.formats import apps, tenants, upkeep
+from zkv.core.shard.atomic_batch import CheckVersion
+from zkv.core.shard.commands import PutIf
+from zkv.core.shard.key_layout import Row
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.environment import Environment
+from zkv.documents.store.catalogue.eviction import trim
+from zkv.documents.store.catalogue.name_rules import is_temporary
+from zkv.documents.store.catalogue.reads import read_collection, read_rows
+from zkv.documents.store.catalogue.tenancy import Tenancy
+from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.collection import Collection, Namespace
+from zkv.documents.store.layout.keys import name_key
+from zkv.documents.store.layout.requests import Steps
+from zkv.errors import AccessDeniedError, InvalidRequest, NoSuchTable, OutOfDiskSpace
+
+# The values of a record. The last two count only while the shared collection exists.
+PER_TENANT: Final = b"t"
+COPYING: Final = b"c"  # an adoption has begun, so the copies in the tenants can be incomplete
+ADOPTED: Final = b"a"  # both placements serve until a migration; a digest of the verified source can follow
+
+TRUSTED_MS = 10_000  # a process relies so long on a record that it has read; `share` waits for that
+_SAMPLE_ROWS: Final = 128  # of each partition
+
+
+def record_key(app: str, name: str) -> bytes:
+    """The key of the row that says that the tenants of an app have collections with this name."""
+    return upkeep.app_key(app) + name.encode()
+
+
+class Stored(NamedTuple):
+    """The two rows that decide about a name of an app."""
+
+    namespace: Namespace
+    record: Row | None
+    shared: Row | None
+
+    @property
+    def state(self) -> bytes:
+        """PER_TENANT, COPYING or ADOPTED, or b"" if there is no record."""
+        if self.record is None:
+            return b""
+        return PER_TENANT if self.shared is None else self.record.value[:1]
+
+    def put(self, value: bytes) -> PutIf:
+        """Build the write of the record, on condition that it is unchanged."""
+        return PutIf(record_key(*self.namespace), value, self.record.version if self.record else 0)
+
+    def change(self, value: bytes) -> Steps[bool]:
+        """Write the record, and return False if one of the two rows has changed."""
+        unchanged = CheckVersion(name_key(*self.namespace), self.shared.version if self.shared else 0)
+        return (yield from requests.written([self.put(value), unchanged])).failed is None
+
+
+def read_stored(namespace: Namespace) -> Steps[Stored]:
+    """Read the rows of a name. The database of `namespace` is the app."""
+    keys = [record_key(*namespace), name_key(*namespace)]
+    rows = yield from read_rows(keys)
+    return Stored(namespace, rows[keys[0]], rows[keys[1]])
+
+
+def names_in_tenants(app: str, *, is_sample: bool) -> Steps[frozenset[str]]:
+    """List the names of the collections of all tenants, or of the first ones in each partition."""
+
+    def names_in(partition: str) -> Steps[set[str]]:
+        prefix, position = tenants.catalogue_prefix(partition) + b"n", None
+        limit, names = _SAMPLE_ROWS if is_sample else limits.PAGE_ROWS, set[str]()
+        with suppress(NoSuchTable):
+            while True:
+                page = yield requests.scan_page(prefix, after_prefix(prefix), limit=limit, position=position)
+                names.update(key.partition(b"\0")[2].decode() for key, _, _ in page.rows)
+                if is_sample or (position := page.position) is None:
+                    break
+        return names
+
+    return frozenset[str]().union(*(yield from concurrently([names_in(one) for one in apps.partitions(app)])))
+
+
+def is_per_tenant(namespace: Namespace) -> InvalidRequest:
+    """The refusal of a program that takes this name as shared."""
+    app, name = namespace
+    declare = f"declare it by app.collection({name!r}, per_tenant=True), also for a join"
+    advice = f"{declare}; to make it shared, see `zkv tenants share --help`"
+    return InvalidRequest(f"the collection {name} of app {app} is per_tenant, not shared", advice=advice)
+
+
+def is_shared(namespace: Namespace) -> InvalidRequest:
+    """The refusal of a program that takes this name as per tenant."""
+    app, name = namespace
+    declare = f"declare it by app.collection({name!r}) without per_tenant, also for a join"
+    advice = f"{declare}; to make it per_tenant, complete `zkv tenants adopt`, or drop the shared collection"
+    return InvalidRequest(f"the collection {name} of app {app} is shared, not per_tenant", advice=advice)
+
+
+class KnownPlacements:
+    """When a client has last found a name to be per tenant, and has last sampled the names in the tenants of an app."""
+
+    __slots__ = ("per_tenant_ms", "samples")
+
+    def __init__(self) -> None:
+        self.per_tenant_ms: dict[Namespace, int] = {}
+        self.samples: dict[str, tuple[int, frozenset[str]]] = {}
+
+
+class Placements(NamedTuple):
+    """The checks of one store. In a transaction, `outside` runs steps that are no part of it."""
+
+    known: KnownPlacements
+    environment: Callable[[], Environment]
+    outside: Callable[[Steps[Any]], Steps[Any]] | None = None
+
+    def read(self, namespace: Namespace, tenancy: Tenancy) -> Steps[Collection | None]:
+        """Read a collection as `read_collection` does. Raises InvalidRequest if its name has the other placement."""
+        app = tenants.app_of_database(namespace.database)
+        if is_temporary(namespace):
+            return (yield from read_collection(namespace, tenancy))
+        if app != namespace.database:
+            found = yield from read_collection(namespace, tenancy)
+            yield from self._require_per_tenant(Namespace(app, namespace.collection), is_used=found is not None)
+            return found
+        key, has_tenants = record_key(*namespace), upkeep.app_key(app)
+        rows: dict[bytes, Row | None] = dict.fromkeys([key] if self.outside else [key, has_tenants])
+        found = yield from read_collection(namespace, tenancy, rows)
+        record = rows[key]
+        if record is not None and (found is None or record.value == PER_TENANT):
+            raise is_per_tenant(namespace)
+        if found is None:
+            yield from self._outside(self._require_none_in_tenants(namespace, rows))
+        return found
+
+    def before_creation(self, namespace: Namespace) -> Steps[list[CheckVersion]]:
+        """Return the conditions of the commit that creates a collection. Raises InvalidRequest."""
+        app = tenants.app_of_database(namespace.database)
+        if is_temporary(namespace):
+            return []
+        if app != namespace.database:
+            yield from self._require_per_tenant(Namespace(app, namespace.collection), creates=True)
+            return []
+        if app in self.known.samples and not self._is_recent(self.known.samples[app][0]):
+            del self.known.samples[app]
+            yield from self._outside(self._require_none_in_tenants(namespace, {}))
+        return [CheckVersion(record_key(*namespace), 0)]
+
+    def _require_per_tenant(self, namespace: Namespace, *, is_used: bool = False, creates: bool = False) -> Steps[None]:
+        """`is_used`: the tenant has the collection, which `share` rules out. So a record of any age will do."""
+        seen_ms = self.known.per_tenant_ms.get(namespace)
+        if seen_ms is None or not (is_used or self._is_recent(seen_ms)):
+            yield from self._outside(self._record(namespace, is_used=is_used, creates=creates))
+
+    def _record(self, namespace: Namespace, *, is_used: bool, creates: bool) -> Steps[None]:
+        """A name that no tenant has stays free until a creation, so that a mistaken read binds nobody."""
+        while True:
+            began_ms = self.environment().now_ms
+            stored = yield from read_stored(namespace)
+            if stored.state == COPYING:
+                raise is_shared(namespace)
+            if stored.state:
+                break
+            if stored.shared is None and not (is_used or creates):
+                return
+            if stored.shared is not None and not is_used:
+                names = yield from names_in_tenants(namespace.database, is_sample=True)
+                if namespace.collection not in names:
+                    raise is_shared(namespace)
+            try:
+                if (yield from stored.change(PER_TENANT if stored.shared is None else ADOPTED)):
+                    break
+            except (AccessDeniedError, OutOfDiskSpace):
+                if creates:
+                    raise
+                break
+        self.known.per_tenant_ms[namespace] = began_ms
+        trim(self.known.per_tenant_ms, limits.CACHED_COLLECTIONS)
+
+    def _require_none_in_tenants(self, namespace: Namespace, rows: Mapping[bytes, Row | None]) -> Steps[None]:
+        """A process samples once. It does so again before it refuses, and if the sample is old at a creation."""
+        app, name = namespace
+        if app in self.known.samples and name not in self.known.samples[app][1]:
+            return
+        key, began_ms = upkeep.app_key(app), self.environment().now_ms
+        if (rows if key in rows else (yield from read_rows([key])))[key] is not None:
+            names = yield from names_in_tenants(app, is_sample=True)
+            self.known.samples[app] = began_ms, names
+            if name in names:
+                raise is_per_tenant(namespace)
+
+    def _is_recent(self, ms: int) -> bool:
+        return 0 <= self.environment().now_ms - ms < TRUSTED_MS
+
+    def _outside(self, steps: Steps[None]) -> Steps[None]:
+        return steps if self.outside is None else self.outside(steps)

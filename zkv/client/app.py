@@ -304,6 +304,7 @@ class App:
         *,
         check: bool = False,
         prune: bool = False,
+        old_release_stopped: bool = False,
         progress: Progress | None = None,
         tenant: "TenantName | None" = None,
     ) -> MigrationReport:
@@ -313,18 +314,27 @@ class App:
 
         - `check`: change nothing, and only report what differs, also about waiting jobs.
         - `prune`: also drop the indexes and schedules that the code does not declare.
+        - `old_release_stopped`: also take the steps that are safe only if no process of the old release runs.
         - `progress` is called with the name of a collection, the number of its documents read so far, and their total.
           With the name `"$tenants"`, the numbers count tenants.
         - `tenant`: migrate only this tenant, and no shared collection. Raises NoSuchTenant.
         """
-        return require_complete(self._migrate(progress, check=check, prune=prune, tenant=tenant))
+        report = self._migrate(progress, tenant, check=check, prune=prune, old_release_stopped=old_release_stopped)
+        return require_complete(report)
 
     def _migrate(
-        self, progress: Progress | None, *, check: bool, prune: bool, tenant: "TenantName | None" = None
+        self,
+        progress: Progress | None,
+        tenant: "TenantName | None",
+        *,
+        check: bool,
+        prune: bool,
+        old_release_stopped: bool,
     ) -> MigrationReport:
         from zkv.client.documents.blocking import run
         from zkv.client.migrations.run import migrate
 
         store = self._connection.started().documents(self._name)._scope.store()
-        steps = migrate(store, self._declared, self._tasks, progress, check=check, prune=prune, tenant=tenant)
+        declared = self._declared.for_run(old_release_stopped=old_release_stopped)
+        steps = migrate(store, declared, self._tasks, progress, check=check, prune=prune, tenant=tenant)
         return run(self._connection.ask, steps)

@@ -249,6 +249,7 @@ class AsyncApp:
         *,
         check: bool = False,
         prune: bool = False,
+        old_release_stopped: bool = False,
         progress: Progress | None = None,
         tenant: "TenantName | None" = None,
     ) -> MigrationReport:
@@ -256,5 +257,6 @@ class AsyncApp:
         from zkv.client.migrations.run import migrate
 
         store = (await self._connection.started()).documents(self._name)._scope.store()
-        steps = migrate(store, self._declared, self._tasks, progress, check=check, prune=prune, tenant=tenant)
+        declared = self._declared.for_run(old_release_stopped=old_release_stopped)
+        steps = migrate(store, declared, self._tasks, progress, check=check, prune=prune, tenant=tenant)
         return require_complete(await run(self._connection.ask, steps))

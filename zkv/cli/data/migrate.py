@@ -28,6 +28,9 @@ def migrate(
     *,
     check: Annotated[bool, typer.Option("--check", help="Change nothing, and list what differs.")] = False,
     prune: Annotated[bool, typer.Option("--prune", help="Also drop undeclared indexes and schedules.")] = False,
+    old_release_stopped: Annotated[
+        bool, typer.Option("--old-release-stopped", help="Also take the steps that are unsafe beside the old release.")
+    ] = False,
     tenant: Annotated[str | None, typer.Option(metavar="NAME", help="Migrate only this tenant.")] = None,
     address: o.AddressOption = o.ADDRESS,
     as_json: o.JsonOption = False,
@@ -51,7 +54,9 @@ def migrate(
             what = f"--address does not apply, because the code of app {app.name} names another address"
             raise InvalidRequest(what, advice="remove one of the two")
         with closing(app.client):
-            report = app._migrate(ProgressLines().show, check=check, prune=prune, tenant=tenant)
+            report = app._migrate(
+                ProgressLines().show, tenant, check=check, prune=prune, old_release_stopped=old_release_stopped
+            )
     if as_json:
         print_json({"passed": report.passed, **asdict(report, dict_factory=_without_empty_tenants)})
     else:

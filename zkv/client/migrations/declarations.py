@@ -3,6 +3,7 @@
 import gc
 from collections import defaultdict
 from collections.abc import Callable, Mapping
+from copy import copy
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -31,6 +32,7 @@ class DeclaredCollection:
         default_factory=list
     )  # of each model, and of each handle of dicts with some
     per_tenant: bool = False
+    old_release_stopped: bool = False  # so only these declarations write to the collection
 
     @property
     def declares_indexes(self) -> bool:
@@ -67,6 +69,7 @@ class Declarations:
         self._indexes_of_dicts: WeakKeyDictionary[DeclaredIndexes, str] = WeakKeyDictionary()
         self._migrations: list[_Registered] = []
         self.per_tenant: dict[str, bool] = {}  # for each collection that has had a handle, by its name
+        self._old_release_stopped = False
 
     def require_placement(self, name: str, per_tenant: object) -> None:
         """Raise InvalidRequest unless the collection may be opened with this option `per_tenant`."""
@@ -96,6 +99,12 @@ class Declarations:
         self._models.update(other._models)
         self._migrations += other._migrations
 
+    def for_run(self, *, old_release_stopped: bool) -> "Declarations":
+        """Return a copy for one run of a migration, whose caller knows whether another release still writes."""
+        own = copy(self)
+        own._old_release_stopped = old_release_stopped
+        return own
+
     def collections(self) -> dict[str, DeclaredCollection]:
         """Return the collections that have a model, indexes or a migration, by their names."""
         gc.collect()  # or a handle that the program has dropped would count by chance
@@ -111,6 +120,7 @@ class Declarations:
             found[one.collection].migrations.append(one.migration)
         for name, collection in found.items():
             collection.per_tenant = self.per_tenant[name]
+            collection.old_release_stopped = self._old_release_stopped
         return dict(found)
 
     def _add_migration(

@@ -204,8 +204,7 @@ def gateway(
     listeners = _listeners(given, only_free=only_free)
     if workers > 1 and (course or only_free or test_commands):
         raise StartError("--course, --only-free and --test-commands need one process", advice="leave --workers out")
-    if not trusted_network:
-        require_users |= _needs_users(listeners, metrics, anonymous=anonymous)
+    require_users |= not trusted_network and _needs_users(listeners, metrics, anonymous=anonymous)
     if place is ALONE and workers > 1 and not check:
         raise typer.Exit(run_workers(workers, [one for some in listeners.values() for one in some]))
     certificate = _certificate(tls_cert, tls_key)

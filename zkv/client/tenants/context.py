@@ -317,4 +317,5 @@ def _without_blocks(start: Callable[[threading.Thread], None]) -> Callable[[thre
 
 
 if getattr(sys.flags, "thread_inherit_context", False):  # as in free-threaded Python
-    threading.Thread.start = _without_blocks(threading.Thread.start)  # type: ignore[method-assign,assignment]
+    _start = _without_blocks(threading.Thread.start)
+    threading.Thread.start = _start  # type: ignore[method-assign,assignment]  # no hook runs at a thread's start

@@ -123,6 +123,7 @@ def test_jobs_of_tenants_are_listed_and_changed(zkv_client: zkv.Client, capsys: 
     assert (ids_of("show tasks:default --tenant a"), ids_of(f"show tasks:default {dead[1]}")) == (dead[:1], dead[1:2])
     queues(f"cancel tasks:default {delayed[0].partition('@')[0]}", 3)
     queues(f"cancel tasks:default {delayed[0]} --tenant a", 2)
+    assert ids_of(f"show tasks:default {dead[0].partition('@')[0]} --tenant a") == dead[:1]
     assert queues(f"cancel tasks:default {delayed[0]}") == f"cancelled {delayed[0]}\n"
     assert queues(f"requeue tasks:default {dead[1]}") == f"requeued {dead[1]}\n"
     assert "no delayed jobs of tenant 'a'" in queues("run-now tasks:default --all --yes --tenant a")

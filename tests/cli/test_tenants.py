@@ -131,3 +131,43 @@ def test_a_database_name_without_its_escapes_is_refused_in_one_line(command: Com
     assert "Invalid database name" in line
     command("export", path, "--documents", tenants.database_of("billing", ODD) + ".invoices")
     assert len((tmp_path / "invoices.jsonl").read_text().splitlines()) == 8
+
+
+def test_import_export_and_restore_reach_the_tenant_with_the_plain_name(command: Command, zkv_client, tmp_path) -> None:
+    names = ["acme", "acme.shop", "acme%2Eshop", ":acme", "acme~2Eshop", "acme/shop", ODD]
+    app, path, backup = zkv_client.app("crm"), tmp_path / "contacts.jsonl", str(tmp_path / "crm.zkv")
+    for name in names:
+        app.tenants.create(name)
+    for name in names:
+        path.write_text(json.dumps({"_id": name}))
+        command("import", str(path), "--documents", "crm.all.contacts", "--tenant", name)
+    for name in names:
+        command("export", str(path), "--documents", "crm.all.contacts", "--tenant", name)
+        assert json.loads(path.read_text()) == {"_id": name}
+        database = json.loads(command("tenants", "show", "crm", name, "--json"))["database"]
+        assert list(zkv_client.documents(database)["all.contacts"].find()) == [{"_id": name}]
+    command("backup", backup, "--table", "documents")
+    command("restore", backup, "--collection", "crm.all.contacts", "--tenant", names[2], "--as", "old.contacts")
+    assert list(zkv_client.documents("old").contacts.find()) == [{"_id": names[2]}]
+    for text in "crm:acme.shop.contacts", "crm:acme%2Eshop.contacts":
+        for words in ("import", str(path), "--documents"), ("export", "--documents"):
+            assert "crm~:acme~2Eshop.contacts" in command(*words, text, code=2)
+        assert "can mean the tenant" in command("restore", backup, "--collection", text, "--as", "old.other", code=2)
+    assert "needs --documents" in command("import", str(path), "--tenant", "acme", code=2)
+    app.tenants.drop(names[2])
+    command("export", "--documents", "crm:acme%2Eshop.all.contacts")
+
+
+def test_a_job_reference_that_can_mean_two_tenants_is_refused(command: Command, zkv_client: zkv.Client) -> None:
+    app = zkv_client.app("crm")
+    task = app.task(name="send", per_tenant=True)(lambda: None)
+    ids = {}
+    for name in "a b", "a%20b":
+        app.tenants.create(name)
+        with app.tenant(name):
+            ids[name] = task.enqueue().id
+    cancel = ("queues", "cancel", "tasks:default", "--app", "crm")
+    for written in "a%20b", "a%2Eb":
+        assert "can mean the tenant" in command(*cancel, f"{ids['a b']}@{written}", code=2)
+    command(*cancel, ids["a%20b"], "--tenant", "a%20b")
+    assert [job.tenant for job in app.jobs(all_tenants=True)] == ["a b"]

@@ -9,6 +9,7 @@ from msgspec import structs
 import zkv
 from zkv.backup.format import Content, LargePart, Rows
 from zkv.client.documents import blocking as documents
+from zkv.core.formats import tenant_spellings
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.name_rules import check_new_name
 from zkv.documents.store.catalogue.view import IsView
@@ -22,7 +23,7 @@ T = TypeVar("T")
 
 def namespace_of(text: str) -> Namespace:
     """Parse DATABASE.COLLECTION. Raises InvalidRequest."""
-    database, _, name = text.partition(".")
+    database, name = tenant_spellings.split(text)
     try:
         check_new_name(Namespace(database, name))
     except DocumentError as error:

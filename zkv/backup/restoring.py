@@ -36,6 +36,7 @@ from zkv.backup.users import has_users, restore_access
 from zkv.client.documents import blocking as documents
 from zkv.core.apps.start import AppStart, create_documents_table
 from zkv.core.apps.tenants.tenant import Tenant
+from zkv.core.formats import tenant_spellings
 from zkv.core.formats.apps import app_prefix
 from zkv.core.formats.documents import RESTORE_MARK
 from zkv.core.formats.queues import DELIMITER, PAUSED
@@ -127,6 +128,8 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
             catalogue.add((row.key, row.value) for row in (piece.rows if isinstance(piece, Rows) else [piece.row]))
             for app in apps:
                 app.add(header.tables[piece.table], piece, pauses_all=selection.pauses_tasks)
+    for name in selection.collections:
+        tenant_spellings.require_one_tenant(name, lambda app, tenant: tenant in catalogue.tenants_of(app))
     collections = {new: catalogue.find(old) for new, old in names.items()}
     for app in apps:
         collections |= app.find_collections(catalogue)

@@ -10,7 +10,7 @@ from zkv.backup.format import ArchivedTable, Header, HeaderWithQuotas, TenantHea
 from zkv.client.tenants.context import name_text
 from zkv.core.apps.start import require_app_name
 from zkv.core.client import admin
-from zkv.core.formats import tenants
+from zkv.core.formats import tenant_spellings, tenants
 from zkv.core.formats.redis import is_redis_database
 from zkv.core.formats.tables import is_of_gateways
 from zkv.core.protocol.quotas import Quota
@@ -64,7 +64,7 @@ class Selection(NamedTuple):
             if app in self.apps:
                 raise InvalidRequest(f"--app {app} includes its tenants", advice="give either --app or --tenant")
         for name in self.collections:
-            if tenants.tenant_of((self.new_name or name).partition(".")[0]):
+            if tenants.tenant_of(tenant_spellings.split(self.new_name or name)[0]):
                 advice = "restore the tenant by --tenant, or the collection into another database by --as"
                 raise InvalidRequest("a single collection cannot be restored into a tenant", advice=advice)
 

@@ -131,6 +131,17 @@ def test_a_repeated_write_does_not_run_again_in_the_next_tenant() -> None:
     assert shop.all(shop.client) == []
 
 
+def test_the_rest_of_an_interrupted_write_does_not_run_in_the_next_tenant() -> None:
+    shop, retry, documents = filled(), RetryId(b"session", 1), [{"_id": "first"}, {"_id": "second"}]
+    shop.run(shop.client.insert(INVOICES, documents[:1], retry=retry))  # as if the attempt had ended here
+    shop.run(tenant_drops.drop(ACME))
+    shop.create("acme")
+    reply = shop.run(shop.new_client().insert(INVOICES, documents, retry=retry))
+    assert (reply["n"], [(one["index"], one["code"]) for one in reply["writeErrors"]]) == (1, [(1, 90001)])
+    assert shop.all(shop.client) == []
+    assert shop.run(shop.client.insert(INVOICES, documents, retry=RetryId(b"session", 2))) == {"n": 2}
+
+
 def test_a_drop_leaves_the_rows_of_a_large_tenant_with_their_mark(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(store_limits, "TENANT_DROP_REQUESTS", 1)
     shop = filled()

@@ -203,3 +203,16 @@ def test_page_with_10_000_tenants(cluster: Cluster, shop: zkv.App, browser: Any)
     page.find("dialog p", "Finished: 2 jobs cancelled.")
     assert [job.tenant for job in shop.jobs(all_tenants=True)] == [NEIGHBOUR] * 3
     assert (browser.find_elements("tag name", "img"), browser.get_log("browser")) == ([], [])
+
+
+def test_a_source_that_can_mean_two_tenants_is_refused(cluster: Cluster, shop: zkv.App) -> None:
+    send, dotted = partial(sender(cluster, "shop"), queue=None), shop.client.documents("shop:busy")["com.notes"]
+    dotted.insert_one({})
+    try:
+        (source,) = {one["source"] for one in send("tenant", name="busy")["collections"]} - {"shop:busy.invoices"}
+        listed = send("sources", source=None, database=source.partition(".")[0])["sources"]
+        assert source in [one["source"] for one in listed]
+        assert send("collection", source=source)["count"] == 1
+        assert source in send("collection", source="shop:busy.com.notes")["advice"]
+    finally:
+        dotted.drop()

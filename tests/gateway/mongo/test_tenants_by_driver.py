@@ -1,9 +1,12 @@
 """pymongo and an app share the collections of a tenant."""
 
+from urllib.parse import urlsplit
+
 import pymongo
 import pytest
 from pymongo.errors import DuplicateKeyError, OperationFailure
 
+from zkv.core.formats.tenant_spellings import shown_database
 from zkv.documents.errors import Code
 from zkv.testing import Cluster
 
@@ -29,6 +32,16 @@ def test_a_driver_uses_a_tenant_as_a_database():
         acme.invoices.update_one({"number": 7}, {"$set": {"paid": True}})
         with app.tenant("acme.com"):
             assert invoices.find_one({"number": 7})["paid"]
+        app.tenants.create("acme")
+        assert acme.invoices.insert_many([{"number": number} for number in (8, 9)]).acknowledged
+        address = urlsplit(cluster.mongo_uri)._replace(path="/" + shown_database("billing", "acme.com")).geturl()
+        with pymongo.MongoClient(address) as by_address:
+            portable = by_address.get_default_database()
+            assert [one["number"] for one in portable.invoices.find(sort=[("number", 1)], batch_size=2)] == [7, 8, 9]
+            portable.invoices.rename("renamed")
+            assert portable.renamed.delete_many({"number": {"$gt": 7}}).deleted_count == 2
+            portable.renamed.rename("invoices")
+        app.tenants.drop("acme")
         join = {"from": {"db": "billing", "coll": "plans"}, "localField": "plan", "foreignField": "_id", "as": "plan"}
         assert acme.invoices.aggregate([{"$lookup": join}]).next()["plan"] == [{"_id": "gold"}]
         assert acme.list_collection_names() == ["invoices", "payments"]

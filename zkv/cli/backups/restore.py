@@ -27,6 +27,7 @@ from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import is_terminal, note, print_json
 from zkv.client.callback_client import CallbackClient
 from zkv.core.formats.apps import partition_of
+from zkv.core.formats.tenant_spellings import portable_in_tenant
 from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, tune_malloc
 
 
@@ -74,7 +75,10 @@ def restore(
     Example: zkv restore monday.zkv
     Example: zkv restore backups/ --table orders --as old-orders
     Example: zkv restore backups/ --tenant billing/acme --to 14:05 --as acme-before
+    Example (from a tenant): zkv restore monday.zkv --collection billing.invoices --tenant acme --as old.invoices
     """
+    if new_name is not None and collection and tenant and len(collection) == len(tenant) == 1:
+        collection, tenant = [portable_in_tenant(collection[0], tenant[0])], None
     selection = Selection(table or (), collection or (), new_name, app or (), pause_tasks, tenant or ())
     selection.check()
     tune_malloc(SERVER_MMAP_THRESHOLD_BYTES)  # so that each piece reuses the memory of the last

@@ -8,6 +8,7 @@ from contextlib import nullcontext
 from itertools import islice, starmap
 from textwrap import indent
 from typing import Annotated, Any, Final
+from urllib.parse import unquote
 
 import typer
 
@@ -19,6 +20,7 @@ from zkv.cli.render import is_terminal, note, print_json_array, show_rows
 from zkv.client.queues.blocking import wall_ms
 from zkv.client.runners import run
 from zkv.client.tasks.selection import JobSelection
+from zkv.client.tenants.context import name_text
 from zkv.core.apps.queues.rows import QueueRows, Record, Span, reference_of
 from zkv.core.apps.queues.task_rows import TaskRows, rows_of
 from zkv.core.apps.start import require_app_name
@@ -26,7 +28,7 @@ from zkv.core.apps.tasks.bulk import Action, change_all, change_letter
 from zkv.core.apps.tasks.listing import STATES, JobFilter, ListedJob
 from zkv.core.apps.tasks.of_tenants.whole_queue import choose, locate, part_of
 from zkv.core.apps.tasks.stored_job import StoredJob
-from zkv.core.formats import apps
+from zkv.core.formats import apps, tenants
 from zkv.core.formats.queues import DELIMITER
 from zkv.core.formats.tasks import QUEUE_PREFIX
 from zkv.core.shardmap.shard_map import ShardMap
@@ -165,11 +167,10 @@ def show(
     """
     if ids and (after is not None or len(ids) > limit):
         raise typer.BadParameter("IDs cannot be combined with --after, or exceed --limit")
-    _refuse_ids_with(ids, tenant)
     with o.connected(address, timeout) as client:
         rows = _open(client, table, of_app, name)
         if ids:
-            _show_named(client, rows, ids, as_json=as_json)
+            _show_named(client, rows, _references(client, rows, ids, tenant), as_json=as_json)
             return
         letters = list(islice(_dead_records(client, rows, after, tenant), limit + 1))
         if as_json:
@@ -200,7 +201,7 @@ def requeue(
 
     Example: zkv queues requeue mail --all
     """
-    chosen = _choice(ids, JobFilter(task), tenant, every=every)
+    chosen = _choice(ids, JobFilter(task), every=every)
     with o.connected(address, timeout) as client:
         _change(client, _open(client, table, of_app, name), "requeue", chosen, tenant)
 
@@ -222,7 +223,7 @@ def discard(
 
     Example: zkv queues discard mail 5f0c2a9e41d7b3861c0e9a47
     """
-    chosen = _choice(ids, JobFilter(task), tenant, every=every)
+    chosen = _choice(ids, JobFilter(task), every=every)
     o.confirm(
         f"Delete all dead letters{_of_task(task, tenant)} of queue {name}?", yes=yes or not every, effect="deletes them"
     )
@@ -281,7 +282,7 @@ def cancel(
 
     Example: zkv queues cancel tasks:default --app shop --all --task send_invoice
     """
-    rows, chosen = _task_rows(of_app, name), _choice(ids, JobFilter(task, state), tenant, every=every)
+    rows, chosen = _task_rows(of_app, name), _choice(ids, JobFilter(task, state), every=every)
     question = f"Cancel all {state or 'waiting'} jobs{_of_task(task, tenant)} of queue {name}?"
     o.confirm(question, yes=yes or not every, effect="cancels them")
     with o.connected(address, timeout) as client:
@@ -305,7 +306,7 @@ def run_now(
 
     Example: zkv queues run-now tasks:default --app shop --all --state retrying
     """
-    rows, chosen = _task_rows(of_app, name), _choice(ids, JobFilter(task, state), tenant, every=every)
+    rows, chosen = _task_rows(of_app, name), _choice(ids, JobFilter(task, state), every=every)
     question = f"Run all {state or 'delayed and retrying'} jobs{_of_task(task, tenant)} of queue {name} now?"
     o.confirm(question, yes=yes or not every, effect="queues them")
     with o.connected(address, timeout) as client:
@@ -501,13 +502,27 @@ def _open(client: zkv.Client, table: str, of_app: str | None, name: str) -> Queu
     return rows_of(table, name, app=of_app or "")
 
 
-def _refuse_ids_with(ids: list[str] | None, tenant: str | None) -> None:
-    if ids and tenant is not None:
-        raise typer.BadParameter("IDs cannot be combined with --tenant; write each as ID@TENANT")
+def _references(client: zkv.Client, rows: QueueRows, ids: list[str], tenant: str | None) -> list[str]:
+    """Return the IDs as ID@TENANT. One whose escapes can be part of a tenant's plain name is refused."""
+    if tenant is not None:
+        part_of(rows, name_text(tenant))  # refuses a queue without tenants
+        if any("@" in one for one in ids):
+            raise typer.BadParameter("with --tenant, write each ID without @TENANT")
+        return [reference_of(one, tenant) for one in ids]
+    for one in ids if isinstance(rows, TaskRows) else ():
+        job_id, _, written = one.partition("@")
+        name = unquote(written)
+        if name != written and (reference_of(job_id, name) != one or _is_tenant(client, rows, written)):
+            raise typer.BadParameter(f"{one!r} can mean the tenant {name!r} or {written!r}; write ID --tenant NAME")
+    return ids
 
 
-def _choice(ids: list[str] | None, chosen: JobFilter, tenant: str | None, *, every: bool) -> list[str] | JobFilter:
-    _refuse_ids_with(ids, tenant)
+def _is_tenant(client: zkv.Client, rows: QueueRows, name: str) -> bool:
+    assert isinstance(rows, TaskRows)
+    return tenants.is_name(name) and client.get(tenants.row_key(rows.app, name), table=apps.TABLE) is not None
+
+
+def _choice(ids: list[str] | None, chosen: JobFilter, *, every: bool) -> list[str] | JobFilter:
     if bool(ids) == every:
         raise typer.BadParameter("give either IDs or --all")
     if ids and chosen != JobFilter():
@@ -526,7 +541,7 @@ def _change(
             note(f"no {kind}s{_of_task(chosen.task, tenant)}{_name_hint(rows)}")
         return
     missing = []
-    for job_id in chosen:
+    for job_id in _references(client, rows, chosen, tenant):
         if _change_one(client, action, *run(client.ask, locate(rows, job_id))):
             print(_DONE[action], job_id)
         else:

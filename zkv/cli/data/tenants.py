@@ -16,6 +16,7 @@ from zkv.client.runners import run
 from zkv.client.tenants.context import name_text
 from zkv.core.apps.start import require_app_name
 from zkv.core.apps.tenants.tenant import Tenant
+from zkv.core.formats.tenant_spellings import shown_database
 
 if TYPE_CHECKING:
     from zkv.documents.store.operations.tenant_overview import Summary
@@ -97,12 +98,12 @@ def show(
     with o.connected(address, timeout) as client:
         details = run(client.ask, read_details(tenant))
     collections = [{"collection": one, "documents": count} for one, count in details.collections.items()]
-    jobs = [one._asdict() for one in details.jobs]
+    jobs, database = [one._asdict() for one in details.jobs], shown_database(tenant.app, tenant.name)
     if as_json:
-        parts = {"database": tenant.database, "collections": collections, "jobs": jobs}
+        parts = {"database": database, "collections": collections, "jobs": jobs}
         print_json({"tenant": details.summary._asdict(), **parts, "has_all_estimates": details.has_all_estimates})
         return
-    show_fields(_cells(details.summary) | {"database": tenant.database})
+    show_fields(_cells(details.summary) | {"database": database})
     for rows in filter(None, [collections, jobs]):
         print()
         show_rows(rows, as_json=False)

@@ -11,7 +11,7 @@ import zkv
 from zkv import limits
 from zkv.cli import options as o
 from zkv.cli.file_progress import counted, progress, writing, writing_with_seeks
-from zkv.cli.files.import_documents import collection_of
+from zkv.cli.files.import_documents import TenantOption, collection_of, require_documents_for
 from zkv.cli.files.import_rows import TIMEOUT_S, FileFormat, row_format
 from zkv.cli.render import note
 from zkv.core.client.scan import Scan
@@ -43,6 +43,7 @@ def export_rows(
     ] = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = TIMEOUT_S,
+    tenant: TenantOption = None,
 ) -> None:
     """Write the rows of a table, or the documents of a collection, to a file or stdout.
 
@@ -55,6 +56,7 @@ def export_rows(
     Example (documents): zkv export people.jsonl --documents shop.people
     Example (for Redis): zkv export dump.rdb
     """
+    require_documents_for(tenant, documents)
     chosen = row_format(path, form, documents)
     if chosen is None:
         if (prefix, table, documents) != (None, o.TABLE, None):
@@ -66,7 +68,7 @@ def export_rows(
     if documents is not None:
         if (prefix, table) != (None, o.TABLE):
             raise InvalidRequest("--documents excludes --table and --prefix", advice="leave them out")
-        _export_documents(path, chosen, documents, address, timeout)
+        _export_documents(path, chosen, documents, tenant, address, timeout)
         return
     key_prefix = None if prefix is None else o.argument_bytes(prefix)
     with o.connected(address, timeout) as client:
@@ -79,8 +81,10 @@ def export_rows(
             target.flush()
 
 
-def _export_documents(path: str, form: Format, namespace: str, address: str, timeout_s: float) -> None:
-    name, collection = collection_of(namespace)
+def _export_documents(
+    path: str, form: Format, namespace: str, tenant: str | None, address: str, timeout_s: float
+) -> None:
+    name, collection = collection_of(namespace, tenant, address, timeout_s)
     notes: list[str] = []
     with o.connected(address, timeout_s) as client:
         if collection not in client.documents(name).list_collection_names():

@@ -1,28 +1,44 @@
 """`zkv import --documents`: insert the documents of a file, and report the lines that were refused."""
 
 from collections.abc import Iterable
+from contextlib import suppress
 from itertools import islice
-from typing import Final
+from typing import Annotated, Final
 
 import typer
 
 from zkv.cli import options as o
 from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import data_output, note, print_json
-from zkv.errors import InvalidRequest, ZkvError
+from zkv.core.formats import apps, tenant_spellings, tenants
+from zkv.errors import InvalidRequest, NoSuchTable, ZkvError
 from zkv.files.documents import DocumentLine
 
 _BATCH: Final = 1_000
 _DRY_RUN_ROWS: Final = 10
 _ERRORS_SHOWN: Final = 100
+TenantOption = Annotated[
+    str | None, typer.Option("--tenant", metavar="NAME", help="With --documents APP.COLLECTION: that of this tenant.")
+]
 
 
-def collection_of(option: str) -> tuple[str, str]:
-    """Split the DATABASE.COLLECTION of `--documents` at its first dot. Raises InvalidRequest if a part is missing."""
-    database, _, collection = option.partition(".")
-    if not database or not collection:
-        raise InvalidRequest(f"{option!r} is no collection", advice="use DATABASE.COLLECTION, such as shop.people")
-    return database, collection
+def collection_of(documents: str, tenant: str | None, address: str, timeout_s: float) -> tuple[str, str]:
+    """Return the database and the collection that `--documents` and `--tenant` mean. Raises InvalidRequest."""
+
+    def exists(app: str, name: str) -> bool:
+        with o.connected(address, timeout_s) as client, suppress(NoSuchTable):
+            return client.get(tenants.row_key(app, name), table=apps.TABLE) is not None
+        return False
+
+    found = tenant_spellings.split(documents, tenant)
+    tenant_spellings.require_one_tenant(documents, exists)
+    return found
+
+
+def require_documents_for(tenant: str | None, documents: str | None) -> None:
+    """Raise InvalidRequest for `--tenant` without `--documents`."""
+    if tenant is not None and documents is None:
+        raise InvalidRequest("--tenant needs --documents APP.COLLECTION", advice="plain tables belong to no tenant")
 
 
 def import_documents(

@@ -10,7 +10,7 @@ import typer
 
 from zkv.cli import options as o
 from zkv.cli.file_progress import counted, progress
-from zkv.cli.files.import_documents import collection_of, import_documents
+from zkv.cli.files.import_documents import TenantOption, collection_of, import_documents, require_documents_for
 from zkv.cli.files.import_server import import_from
 from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import data_input, data_output, note, print_json
@@ -148,6 +148,7 @@ def import_rows(
     records: RecordsOption = None,
     fields: FieldsOption = None,
     types: TypeOption = None,
+    tenant: TenantOption = None,
 ) -> None:
     """Write the rows of a file to a table or a collection, or copy the data of another database.
 
@@ -160,10 +161,12 @@ def import_rows(
     Example: zkv import names.tsv --table names
     Example (csv from Excel): zkv import users.csv --key email --dry-run
     Example (documents): zkv import people.csv --documents shop.people
+    Example (a tenant): zkv import contacts.csv --documents crm.contacts --tenant acme.com
     Example (MongoDB): zkv import --from mongodb://127.0.0.1:27018/shop --follow --verify
     Example (Redis): zkv import --from redis://127.0.0.1:6380 --follow --verify
     Example (snapshot of Redis): zkv import dump.rdb
     """
+    require_documents_for(tenant, documents)
     names = None if fields is None else tuple(name.strip() for name in fields.split(","))
     if names is not None and key is None and documents is None:
         raise InvalidRequest("--fields needs --documents or --key", advice="add one of them")
@@ -191,7 +194,7 @@ def import_rows(
         return
     if table != o.TABLE:
         raise InvalidRequest("--table and --documents exclude each other", advice="give one of them")
-    collection = collection_of(documents)
+    collection = collection_of(documents, tenant, address, timeout)
     with (
         _reading(path) as source,
         read_documents(source, rows, reading, typing, note) as lines,

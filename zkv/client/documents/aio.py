@@ -28,6 +28,7 @@ from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.hot_rows import of_kind
+from zkv.core.formats.tenant_spellings import stored_database
 from zkv.documents.methods import (
     CollationSpec,
     CollectionMethods,
@@ -94,7 +95,7 @@ class AsyncDatabase:
 
     def __init__(self, scope: Scope[AsyncAsk], name: str) -> None:
         self._scope = scope
-        self.name = name
+        self.name = stored_database(name) if isinstance(name, str) else name
 
     def __getattr__(self, name: str) -> "AsyncCollection":
         if name.startswith("_"):

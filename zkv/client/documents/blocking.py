@@ -27,6 +27,7 @@ from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps, mark_awaited
 from zkv.core.client.transactions.hot_rows import of_kind
 from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.core.formats.tenant_spellings import stored_database
 from zkv.documents.callers import compare_by
 from zkv.documents.environment import Environment
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, refusal_for
@@ -312,7 +313,7 @@ class Database:
 
     def __init__(self, scope: Scope[Ask], name: str) -> None:
         self._scope = scope
-        self.name = name
+        self.name = stored_database(name) if isinstance(name, str) else name
 
     def __getattr__(self, name: str) -> "Collection":
         if name.startswith("_"):

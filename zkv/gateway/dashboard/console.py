@@ -13,6 +13,7 @@ from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.formats.apps import app_of
 from zkv.core.formats.queues import DELIMITER
 from zkv.core.formats.tables import is_of_gateways
+from zkv.core.formats.tenant_spellings import combined, split, stored_database
 from zkv.core.formats.tenants import tenant_of
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS_TABLE
@@ -389,7 +390,7 @@ class Console:
     def _open_collection(self, call: Call, source: str) -> Documents:
         namespace = bytes_of(source).decode(errors="replace")
         assert isinstance(call.route.right, Right)
-        self._rights(call).require(call.route.right, Namespace(*namespace.partition(".")[::2]))  # as each command
+        self._rights(call).require(call.route.right, Namespace(*split(namespace)))  # as each command
         return Documents(MongoCommands(self._mongo, call.login, call.request.host), namespace)
 
     def _rights(self, call: Call) -> Rights:
@@ -404,7 +405,7 @@ class Console:
         found: list[Shown] = []
         listed = await commands("admin", {"listDatabases": 1, "nameOnly": True})
         databases = [one["name"] for one in listed["databases"]]
-        named = bytes_of(call.query.get("database", "")).decode(errors="replace")
+        named = stored_database(bytes_of(call.query.get("database", "")).decode(errors="replace"))
         if tenant_of(named) is not None and rights.may_some(Right.READ, named):
             databases.insert(0, named)
         for database in databases:
@@ -412,7 +413,8 @@ class Console:
                 namespace = Namespace(database, one["name"])
                 is_plain = one["type"] == "collection" and not one["options"].get("capped")
                 may_write = is_plain and rights.may(Right.WRITE, namespace)
-                found.append({"kind": "documents", "source": line_of(str(namespace).encode()), "may_write": may_write})
+                source = line_of(combined(*namespace).encode())
+                found.append({"kind": "documents", "source": source, "may_write": may_write})
         return found
 
     @cached_property

@@ -12,6 +12,7 @@ from typing import Any, Final, TypeVar
 from bson import ObjectId
 from bson.raw_bson import RawBSONDocument
 
+from zkv.core.formats import tenant_spellings
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.layout.bson_codec import Document, decode, encode_exactly
 from zkv.documents.store.layout.exact_bson import decode_exactly, only_id, single_fields, with_id
@@ -39,7 +40,7 @@ class Documents:
 
     def __init__(self, commands: MongoCommands, namespace: str) -> None:
         self._commands = commands
-        self._database, _, self._collection = namespace.partition(".")
+        self._database, self._collection = tenant_spellings.split(namespace)
 
     async def page(self, search: str, cursor: str | None) -> Shown:
         """List the next documents that match the filter in `search`, with the `cursor` for further ones.

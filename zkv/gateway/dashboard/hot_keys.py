@@ -8,6 +8,7 @@ import msgspec
 from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
 from zkv.core.formats.tables import is_of_gateways
+from zkv.core.formats.tenant_spellings import combined
 from zkv.core.node.stats.hot_keys import HotKey
 from zkv.documents.store.layout import keys
 from zkv.documents.store.layout.collection import Namespace
@@ -67,4 +68,4 @@ async def _document(client: AsyncClient, key: bytes, namespace: Namespace | None
         return None
     is_small = isinstance(entry.value, bytes) and not is_header(entry.value)
     name: Shown = named(only_id(entry.value)) if is_small else {"label": "a large document"}
-    return {"kind": "documents", "source": line_of(str(namespace).encode()), **name}
+    return {"kind": "documents", "source": line_of(combined(*namespace).encode()), **name}

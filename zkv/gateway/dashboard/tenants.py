@@ -7,7 +7,7 @@ from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
 from zkv.client.tenants.context import name_text
 from zkv.core.apps.tenants.tenant import Tenant
-from zkv.documents.store.layout.collection import Namespace
+from zkv.core.formats.tenant_spellings import combined
 from zkv.documents.store.operations import tenant_overview
 from zkv.documents.store.operations.tenant_overview import ORDERS, Overview, Summary
 from zkv.errors import InvalidRequest
@@ -44,7 +44,7 @@ class Tenants:
         tenant = Tenant(app, name_text(_name_in(name)))
         details = await run_async(self._ask, tenant_overview.read_details(tenant))
         collections = [
-            {"name": _line(one), "source": _line(str(Namespace(tenant.database, one))), "documents": count}
+            {"name": _line(one), "source": _line(combined(tenant.database, one)), "documents": count}
             for one, count in details.collections.items()
         ]
         jobs = [one._asdict() | {"queue": _line(one.queue), "task": _line(one.task)} for one in details.jobs]

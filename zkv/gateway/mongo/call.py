@@ -16,7 +16,7 @@ from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import ServerLogin
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.seen_time import SeenTime
-from zkv.core.formats import tenants
+from zkv.core.formats import tenant_spellings, tenants
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import tick
 from zkv.documents.scalars.types import type_name
@@ -246,6 +246,8 @@ class Call:
         self.before_request: Callable[[Any], None] | None = None  # see `CommandTime`
         self.is_repetition = False  # whether its reply has an outcome of an earlier attempt
         self.written: Sequence[Mapping[str, Any]] = ()
+        if type(database := request.body.get("$db")) is str and "~" in database:
+            request.body["$db"] = tenant_spellings.stored_database(database)
         self.rights = self._admit() if gateway.access.has_users else None
         check_request(declared, request)
         database = self.command["$db"]
@@ -463,7 +465,7 @@ class Call:
         """
         name = next(iter(command), "")
         declared = find_command(name)
-        if command.get("$db", self.database) != self.database:
+        if tenant_spellings.stored_database(str(command.get("$db", self.database))) != self.database:
             raise DocumentError(f"the inner command of {self.name} is for another database", Code.InvalidNamespace)
         request = self.request._replace(name=name, body={**command, "$db": self.database})
         inner = Call(self.gateway, self.peer, request, declared)

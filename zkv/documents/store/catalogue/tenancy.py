@@ -12,6 +12,7 @@ from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.transactions.reads import ReadValue
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import collection_ids, tenants
+from zkv.core.formats.tenant_spellings import stored_database
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.key_layout import Row
 from zkv.documents.aggregation.stage import QualifiedName
@@ -118,8 +119,8 @@ def joined_namespace(database: str, name: str, database_of: Callable[[str], str]
     """
     if not isinstance(name, QualifiedName):
         return Namespace(database if database_of is None else database_of(name), name)
-    app = tenants.app_of_database(database)
-    if app == database or name.database not in (app, database):
+    app, named = tenants.app_of_database(database), stored_database(name.database)
+    if app == database or named not in (app, database):
         what = f"a join with {{db, coll}} is not supported from {database} into the database {name.database[:100]!r}"
         raise DocumentError(f"{what}: only a tenant can join the collections of its app", Code.FailedToParse)
-    return Namespace(name.database, name.collection)
+    return Namespace(named, name.collection)

@@ -224,9 +224,10 @@ class RetryableWrite:
     attempt keeps its own copy of the rows in `_rows`, which other attempts in this process cannot refresh.
 
     `id` is the session and the number. `_former` has the session's rows from collections that had the same name before.
+    `has_lost_tenant`: an earlier attempt has stored an outcome in a tenant that was dropped or restored since.
     """
 
-    __slots__ = ("_former", "_former_of", "_meter", "_owner", "_rows", "_sessions", "id")
+    __slots__ = ("_former", "_former_of", "_meter", "_owner", "_rows", "_sessions", "has_lost_tenant", "id")
 
     def __init__(self, sessions: Sessions, retry: RetryId) -> None:
         sessions.begin(retry)
@@ -237,6 +238,7 @@ class RetryableWrite:
         self._rows: dict[bytes, SessionRow] = {}
         self._former: Sequence[SessionRow] = ()  # the rows with this number or a higher one in former collections
         self._former_of = b""
+        self.has_lost_tenant = False
 
     @property
     def is_newest(self) -> bool:
@@ -272,6 +274,9 @@ class RetryableWrite:
             found = row.outcome(self.id.number, statement)
         if found is not None:
             self._sessions.on_repetition(self.id)
+        elif self.has_lost_tenant:
+            what = "the tenant was dropped or restored since an earlier attempt of this write"
+            return DocumentError(what, Code.NoSuchTenant)
         return found
 
     def knows_former(self, collection: Collection) -> bool:

@@ -9,6 +9,7 @@ store an outcome in a former one, and one read for each session is enough.
 
 from collections.abc import Mapping, Sequence
 
+from zkv.core.formats import tenants
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, ExtendTtl, PutWithTtl
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
@@ -29,7 +30,10 @@ def read_former(state: StoreState, collection: Collection, retry: RetryableWrite
     rows = yield from _read_all([key, *_session_keys(namespace, collection.former, retry)])
     if rows.pop(key) is None:  # it has expired, after the rows of the sessions
         state.catalogue.forget(namespace)
-    retry.learn_former(collection, list((yield from _session_rows(rows, retry)).values()))
+    found, tenant_id = (yield from _session_rows(rows, retry)), tenants.id_in(collection.id)
+    retry.learn_former(collection, list(found.values()))
+    begun_in = {tenants.id_in(key) for key, row in found.items() if row.number == retry.id.number}
+    retry.has_lost_tenant = bool(begun_in - {"", tenant_id})
 
 
 def without_collection(

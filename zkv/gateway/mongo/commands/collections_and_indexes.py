@@ -6,6 +6,7 @@ from typing import Any, Final
 import bson
 
 from zkv.core.access.rules import Right
+from zkv.core.formats.tenant_spellings import stored_database
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
 from zkv.documents.store.catalogue.access_rights import ALL
@@ -129,7 +130,7 @@ def _namespace(text: str) -> Namespace:
     database, dot, collection = text.partition(".")
     if not dot:
         raise DocumentError(f"Invalid namespace specified '{text}'", Code.InvalidNamespace)
-    return Namespace(database, collection)
+    return Namespace(stored_database(database), collection)
 
 
 @command(

@@ -216,3 +216,15 @@ def test_the_collections_of_a_tenant_work_before_and_after_a_cut(shop: zkv.App, 
         bills.drop_index("place_1")
         bills.drop()
         assert bills.find_one({}) is None
+
+
+def test_the_rights_on_an_app_suffice_for_the_placements_of_its_collections(cluster: Cluster, shop: zkv.App) -> None:
+    shop.tenants.create("acme")
+    shop.client.documents("shop:acme").imported.insert_one({})
+    with shop.tenant("acme"):
+        shop.collection("tickets", per_tenant=True).insert_one({})
+    reader = zkv.App("shop", target(cluster, "rita"), timeout_s=30)
+    with reader.client, reader.tenant("acme"):
+        assert reader.collection("imported", per_tenant=True).count_documents({}) == 1
+        with pytest.raises(zkv.InvalidRequest, match="is per_tenant"):
+            reader.collection("tickets").count_documents({})

@@ -32,3 +32,5 @@ def test_each_release_runs_the_jobs_of_a_tenant_that_the_other_has_created(
                 wait_until(lambda: len(tickets.find_one()["releases"]) > 1, "the job has run", within_s=60)
                 assert tickets.find_one()["releases"] == [versions[producer], versions[consumer]]
         assert list(app.tenants) == ["coordinator", "node1"]
+        with cluster.client(timeout_s=30) as script, pytest.raises(zkv.InvalidRequest, match="is per_tenant"):
+            script.app("desk").collection("tickets").count_documents({})

@@ -42,12 +42,17 @@ class SavedApp:
         self.pauses: set[bytes] = set()
         self.queues_of_tenants: set[str] = set()
         self.views: list[View] = []
+        self.placements: dict[bytes, bytes] = {}  # the records of `catalogue.placements`, by their new keys
         self.tenants: list[ChosenTenant] = []
         self._saved_name = saved_name
         self._after_digits = apps.app_prefix(saved_name)[apps.DIGITS :]
 
     def add(self, table: ArchivedTable, piece: Content, *, pauses_all: bool) -> None:
         """Note which kinds of the app's rows the piece has, and the clocks and pauses of its queues."""
+        records = upkeep.app_key(self._saved_name)
+        for row in piece.rows if isinstance(piece, Rows) else ():
+            if row.key.startswith(records) and row.key != records:
+                self.placements[upkeep.app_key(self.name) + row.key.removeprefix(records)] = row.value
         jobs = self.moved(piece, results=False)
         self.clocks += saved_clocks(table, jobs)
         self.pauses |= pauses_for(table, jobs, pauses_all=pauses_all)
@@ -103,13 +108,16 @@ class AppWriter:
     def clear(self, restored: Collection[Namespace], renew: Callable[[], None]) -> None:
         """Delete the apps' jobs, results and views, and the collections and tenants that no saved one will replace.
 
+        The saved placements of names replace the present ones.
         It calls `renew` often, and keeps the leases in an app's own rows, which the restore of its tenants needs.
         """
         for app in self._saved:
             if self._client.get(upkeep.app_key(app.name), table=apps.TABLE) is not None:
                 self._clear_partitions(app, renew)
-            records = upkeep.app_key(app.name)  # the restored collections show anew which names are per tenant
+            records = upkeep.app_key(app.name)
             self._client.delete_range(start=records + b"\0", end=after_prefix(records), table=apps.TABLE)
+            for key, value in app.placements.items():
+                self._client.put(key, value, table=apps.TABLE)
             prefix, leases = apps.app_prefix(app.name), tenants.catalogue_prefix(app.name)
             for start, end in ((prefix, leases), (after_prefix(leases), after_prefix(prefix))):
                 self._client.delete_range(start=start, end=end, table=apps.TABLE)

@@ -7,6 +7,7 @@ from typer.testing import CliRunner
 
 import zkv
 from zkv.cli.data.tenants import app as commands
+from zkv.cli.main import run
 from zkv.client.migrations import adoption
 from zkv.documents.store.catalogue import placements
 from zkv.documents.store.catalogue.placements import Stored
@@ -201,3 +202,28 @@ def test_a_read_of_an_absent_collection_is_one_request_once_the_placement_is_kno
     with app.tenant("b"):
         assert tickets.count_documents({}) == plans.count_documents({}) == 0
         tickets.insert_one({})
+
+
+def test_a_restore_brings_back_the_placements_of_its_time(app, program, tmp_path):
+    before, after, new = str(tmp_path / "before.zkv"), str(tmp_path / "after.zkv"), program()
+    fill(app, per_tenant=False)
+    assert run(["backup", before, "--table", "documents"]) == 0
+    adopt(program())
+    new.collection("tickets", per_tenant=True)
+    new.migrate()
+    assert run(["backup", after, "--table", "documents"]) == 0
+    assert run(["restore", before, "--app", "billing", "--replace", "--yes"]) == 0
+    assert program().collection("tickets").count_documents({}) == 1
+    assert run(["restore", after, "--app", "billing", "--as", "copy"]) == 0
+    with pytest.raises(zkv.InvalidRequest, match="is per_tenant"):
+        program().client.app("copy").collection("tickets").count_documents({})
+
+
+def test_a_restored_tenant_shows_the_placement_in_an_empty_cluster(app, program, tmp_path):
+    fill(app, per_tenant=True)
+    path = str(tmp_path / "a.zkv")
+    assert run(["backup", path, "--tenant", "billing/a"]) == 0
+    app.client.delete_range(start=b"\0", table="documents")
+    assert run(["restore", path, "--tenant", "billing/a", "--as", "c"]) == 0
+    with pytest.raises(zkv.InvalidRequest, match=IS_PER_TENANT):
+        program().collection("tickets").count_documents({})

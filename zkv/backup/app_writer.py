@@ -108,16 +108,11 @@ class AppWriter:
     def clear(self, restored: Collection[Namespace], renew: Callable[[], None]) -> None:
         """Delete the apps' jobs, results and views, and the collections and tenants that no saved one will replace.
 
-        The saved placements of names replace the present ones.
         It calls `renew` often, and keeps the leases in an app's own rows, which the restore of its tenants needs.
         """
         for app in self._saved:
             if self._client.get(upkeep.app_key(app.name), table=apps.TABLE) is not None:
                 self._clear_partitions(app, renew)
-            records = upkeep.app_key(app.name)
-            self._client.delete_range(start=records + b"\0", end=after_prefix(records), table=apps.TABLE)
-            for key, value in app.placements.items():
-                self._client.put(key, value, table=apps.TABLE)
             prefix, leases = apps.app_prefix(app.name), tenants.catalogue_prefix(app.name)
             for start, end in ((prefix, leases), (after_prefix(leases), after_prefix(prefix))):
                 self._client.delete_range(start=start, end=end, table=apps.TABLE)
@@ -141,6 +136,14 @@ class AppWriter:
                 if rows.pause_key in app.pauses:
                     documents.run(self._client.ask, pauses.pause(rows))
                     documents.run(self._client.ask, pauses.open_to_tenants(rows))
+
+    def restore_placements(self) -> None:
+        """Replace the records that say which collections are per tenant."""
+        for app in self._saved:
+            records = upkeep.app_key(app.name)
+            self._client.delete_range(start=records + b"\0", end=after_prefix(records), table=apps.TABLE)
+            for key, value in app.placements.items():
+                self._client.put(key, value, table=apps.TABLE)
 
     def create_views(self) -> None:
         """Create the saved views. Raises ZkvError."""

@@ -383,6 +383,7 @@ class Restore:
         else:
             self._staged.switch([quota.name for quota in self._quotas])
         try:
+            self._apps.restore_placements()
             self._collections.finish(replace=self._replace)
             self._apps.create_views()
             self._apps.pause_tenants()

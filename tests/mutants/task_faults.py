@@ -6,7 +6,7 @@ _TESTS = {
     "80": "dispatcher",
     "81": "subqueues",
     "82": "schedules",
-    "83": "jobs",
+    "83": "jobs unique_jobs",
     "90": "dates",
     "91": "changed_limits",
     "92": "schedules",
@@ -15,7 +15,7 @@ _TESTS = {
 
 def _fault(name: str, rule: str, breaks: str, module: str, old: str, new: str) -> Mutant:
     edit = Edit(f"zkv/core/apps/tasks/{module}.py", old, new)
-    tests = (f"tests/core/apps/tasks/test_{_TESTS[rule]}.py",)
+    tests = tuple(f"tests/core/apps/tasks/test_{one}.py" for one in _TESTS[rule].split())
     return Mutant(name, rule, breaks, (edit,), seeds=0, tests=tests, why="few seeds have tasks; a test forces the case")
 
 
@@ -148,6 +148,22 @@ FAULTS = (
         "jobs",
         "[body.key, rows.key(tasks.VALUE, record.id)]",
         "[body.key]",
+    ),
+    _fault(
+        "job without a result frees an id that is used once",
+        "83",
+        "a repeated webhook credits twice",
+        "held",
+        'options.unique == "once"',
+        "False",
+    ),
+    _fault(
+        "held job counts as a waiting one",
+        "83",
+        "an edit is never published",
+        "jobs",
+        "(value := found[held]) is not None",
+        "False",
     ),
     _fault(
         "claim ignores a cancellation",

@@ -118,6 +118,7 @@ class App:
         - `max_attempts` (20), and `backoff_s` (1), which doubles after each. `final`: errors that end the retries.
         - `time_limit_s` of an attempt. `result_ttl_s`: how long a result is kept (a day).
         - `concurrency` and `rate`, such as "10/s": limits in the whole cluster, for each value of `key(*arguments)`.
+        - `unique`: an id given to `using` runs "once" (the default with a result), or has one "waiting" job.
         - `cron` and `timezone` ("UTC"): a schedule.
         - `may_drop`: names of removed parameters and fields. A job with any other unknown one waits for another worker.
         - `per_tenant`: a job runs in the tenant that has queued it. Ids, limits and a schedule apply to each tenant.

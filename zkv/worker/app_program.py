@@ -158,6 +158,8 @@ class _TaskAttempt(Attempt):
             run(connection.ask, self._tenant.within(connection.known_tenants, txn._buffer))
         with self._acknowledging(txn) as call:
             self._keep(self._call(txn, *call.args, **call.kwargs))
+            if self._can_have_follow_up and not txn._buffer.is_finished:
+                run(txn._ask, self._task.jobs.read_follow_up(self._job, txn._buffer), txn._timeout_s)
 
     async def _transact_async(self, txn: AsyncTransaction) -> None:
         if self._tenant is not None:
@@ -165,6 +167,12 @@ class _TaskAttempt(Attempt):
             await run_async(connection.ask, self._tenant.within(connection.known_tenants, txn._buffer))
         with self._acknowledging(txn) as call:
             self._keep(await self._call_async(txn, *call.args, **call.kwargs))
+            if self._can_have_follow_up and not txn._buffer.is_finished:
+                await run_async(txn._ask, self._task.jobs.read_follow_up(self._job, txn._buffer), txn._timeout_s)
+
+    @property
+    def _can_have_follow_up(self) -> bool:
+        return self._task.options.unique == "waiting"
 
     @contextmanager
     def _acknowledging(self, txn: Transaction | AsyncTransaction) -> Iterator[Call]:

@@ -20,7 +20,7 @@ from zkv.client.tenants.context import current_tenant
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.transactions.blocking import Transaction
 from zkv.core.apps.tasks.jobs import TaskJobs
-from zkv.core.apps.tasks.options import TaskOptions, task_options
+from zkv.core.apps.tasks.options import TaskOptions, Unique, task_options
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.durations import Duration, optional_seconds
 from zkv.errors import InvalidRequest
@@ -46,6 +46,7 @@ class TaskArguments(TypedDict, total=False):
     skip_if_unfinished: bool
     may_drop: Collection[str]
     per_tenant: bool
+    unique: Unique | None
 
 
 _apps: "WeakSet[AppTasks]" = WeakSet()
@@ -150,6 +151,16 @@ class TaskDefinition:
     def tenant(self) -> Tenant | None:
         """Return the caller's tenant, or None for a shared task. Raises InvalidRequest."""
         return current_tenant(self.app.name, f"task {self.name}") if self.options.per_tenant else None
+
+    def require_meaning_of_id(self) -> None:
+        """Raise InvalidRequest unless the task says what a chosen id means. A result implies "once"."""
+        if self.options.unique is None and not self.signature.has_result:
+            what = f"task {self.name} has no result, so it must say what a job's id means"
+            advice = (
+                'declare it with `unique="once"` to run each id once within result_ttl_s, as for a webhook, or with '
+                '`unique="waiting"` to keep one job waiting and run again after each later change'
+            )
+            raise InvalidRequest(what, advice=advice)
 
     def worker_options(self) -> TaskOptions:
         """Return the options with the keys that a worker computes. They need the signature, and so the whole module."""

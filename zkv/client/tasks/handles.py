@@ -118,11 +118,11 @@ class _Handle(ABC, Generic[R_co]):
             raise JobFailed(f"{name} has failed: {status.error}", error=status.error, traceback=status.traceback)
         if status.state == "cancelled":
             raise JobFailed(f"{name} was cancelled", advice="queue it again if it should run")
-        if status.result is None and signature.has_result:
+        if not status.result and signature.has_result:
             raise ResultGone(f"{name} has no result: {status.error or 'it has expired, or the job was never queued'}")
         if status.state == "absent" and not self._was_queued:
             what = f"{name} was never queued, or has finished without a result"
-            raise ResultGone(what, advice="let the task return a value, which shows that it has run")
+            raise ResultGone(what, advice='let the task return a value, or declare it with `unique="once"`')
         return cast(R_co, signature.decode_result(status.result))
 
     def _note_queued(self) -> None:

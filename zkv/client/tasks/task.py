@@ -72,7 +72,7 @@ class TaskAttributes(Generic[P, R_co]):
     def using(self, *, id: str | None = None, at: datetime | None = None, delay_s: Duration | None = None) -> Self:
         """Return this task with options for `enqueue`.
 
-        - `id`: no second job is queued while a job of this task with this id is unfinished, or its result is kept.
+        - `id` prevents duplicates, as the task's option `unique` says. A task without a result needs that option.
         - `at` or `delay_s`: the job does not run earlier. `at` needs a time zone. A time in the past means now.
         """
         choices = self._choices if id is None else self._choices._replace(id=id)
@@ -110,6 +110,8 @@ class TaskAttributes(Generic[P, R_co]):
         task, choices, call = self._definition, self._choices, Call(args, kwargs, tracing.current_headers())
         if choices.txn is None:
             refuse_plain_write(connection.ask)
+        if choices.id is not None:
+            task.require_meaning_of_id()
         tenant = choices.tenant or task.tenant()
         jobs = task.jobs if tenant is None else TenantJobs(task.jobs, tenant, connection.known_tenants)
         return jobs.enqueue(

@@ -24,8 +24,8 @@ a worker did not know. Workers read a subqueue only while it has a *wakeup*.
 
 TAG is a hash of a task's name. An ID ends with a hash of its queue's name and the TAG, and a SUBQUEUE begins with the
 TAG. A body begins with the NONCE of its record, which tells apart the jobs that have had the same id.
-A DATED has a date, then a version and a place in a transaction, which order equal dates, and then the ID. No value
-refers to the version of a row.
+A DATED has a date, then a version and a place in a transaction, which order equal dates, and then the ID. No stored
+job depends on the version of a row: only a running worker compares the one in the `follow_up` of a held record.
 
 The jobs of `per_tenant` tasks are in the queues of the app's partitions, which have the same rows; see `tenants`.
 There, each ID and SUBQUEUE begins with the ID of its TENANT, which users do not see, and a TAG is that of `label_of`.
@@ -79,7 +79,10 @@ _PACKED_TAGS_MAX: Final = 1_000  # a full table refuses a long row of a worker
 
 
 class Outcome(msgspec.Struct, frozen=True, array_like=True):
-    """What a finished job has returned. `result` is None if a full table or disk has refused it."""
+    """What a finished job has returned. `result` is None if a full table or disk has refused it.
+
+    It is empty for a task without a result, whose row only keeps the id in use.
+    """
 
     result: bytes | None
     attempts: int

@@ -45,6 +45,15 @@ _TIME_BYTES: Final = 8
 _TIME_DIGITS_MAX: Final = 18
 
 
+class FollowUp(msgspec.Struct, frozen=True, array_like=True):
+    """A job that waits for the end of the held one with its id. `token` is the version of that job's claim."""
+
+    token: int
+    subqueue: str
+    delay_ms: int  # from that end
+    date_ms: int | None
+
+
 class Record(msgspec.Struct, frozen=True, array_like=True):
     """The stored state of a job.
 
@@ -70,6 +79,9 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
     is_counted: bool = False  # against the concurrency of the subqueue
     retry_error: str = ""  # why the last attempt has failed or was left to others, until the next claim
     tenant: str = ""  # the name of the job's tenant
+    follow_up: FollowUp | None = (
+        None  # only in a held record. It is the 15th field, and `formats.queues` allows no more
+    )
 
     @property
     def ready_ms(self) -> int | None:

@@ -1,6 +1,7 @@
 """The jobs of tasks that one worker holds: their claims, their shared lease and their endings (rule 80).
 
 Each ending requires the version of the held record. Another worker changes that record only when the lease is gone.
+A producer can add a follow-up to it; see `follow_ups`.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -17,6 +18,7 @@ from zkv.core.apps.queues.rows import Record
 from zkv.core.apps.queues.settings import Surroundings
 from zkv.core.apps.queues.source import JOBS_MAX, OUTAGE_PAUSE_S, Report
 from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks.follow_ups import succession, token_of
 from zkv.core.apps.tasks.options import TaskOptions
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
@@ -59,6 +61,8 @@ def completion(
 ) -> list[Operation | PutWithTtl]:
     """The further operations that acknowledge a job. If its result `is_refused`, they store only that it had one."""
     operations: list[Operation | PutWithTtl] = [Delete(rows.body_key(record.id)), *rows.uncount(record)]
+    if result is None and options.unique == "once":
+        result = b""
     if result is not None:
         outcome = msgspec.msgpack.encode(tasks.Outcome(None if is_refused else result, record.attempts))
         operations.append(PutWithTtl(rows.key(tasks.VALUE, record.id), ops.value_bytes(outcome), options.result_ttl_ms))
@@ -179,7 +183,8 @@ class HeldTasks:
         uncertain = [job for job, version in self._jobs.values() if version != lease_version]
         if not uncertain:
             return
-        tokens = {key: version for key, version, _ in (yield from self._rows.all_rows(self._rows.held))}
+        held = yield from self._rows.all_rows(self._rows.held)
+        tokens = {row[0]: token_of(self._rows.record(row), row[1]) for row in held}
         for job in uncertain:
             if job.token not in self._jobs:
                 continue
@@ -221,8 +226,20 @@ class HeldTasks:
                 raise
             operations = completion(rows, options, job.record, ending.result, is_refused=True)
             results = yield rows.batch(end_of_hold(rows, job), *operations)
-        if results is None:
+        if results is None and not (yield from self._end_before_follow_up(job)):
             raise job.lost()
+
+    def _end_before_follow_up(self, job: TaskJob) -> Steps[bool]:
+        """Replace a job by its follow-up. Return False if it has none, or if this worker no longer holds it."""
+        rows, key = self._rows, self._rows.held_key(job.record.id)
+        row = yield from result_of(ops.get_entry(key, table=rows.table))
+        if row is None:
+            return False
+        held = rows.record((key, row.version, row.value))
+        if held.follow_up is None or held.follow_up.token != job.token:
+            return False
+        operations = yield from succession(rows, held, self._around)
+        return (yield rows.batch(Delete(key, row.version), *operations)) is not None
 
     def _after(self, record: Record, options: TaskOptions, ending: Ending) -> Steps[Sequence[AtomicOperation]]:
         """Return the operations that give the job its next state."""
@@ -259,18 +276,28 @@ class HeldTasks:
             self._workers = workers
             return False
         held = yield from self._rows.all_rows(self._rows.held)
-        moves = [move for row in held if (move := self._recovery(row, workers))]
+        moves = []
+        for row in held:
+            if move := (yield from self._recovery(row, workers)):
+                moves.append(move)
         for first in range(0, len(moves), JOBS_MAX):
             yield from concurrently([result_of(self._rows.batch(*move)) for move in moves[first : first + JOBS_MAX]])
         self._workers, self._search_ms = workers, -inf if moves else now_ms + self._lease.ttl_ms / 2
         self._unanswered.clear()
         return bool(moves)
 
-    def _recovery(self, row: ScanRow, workers: set[bytes]) -> list[AtomicOperation]:
+    def _recovery(self, row: ScanRow, workers: set[bytes]) -> Steps[list[AtomicOperation]]:
         rows, record = self._rows, self._rows.record(row)
         lease_key, unheld = rows.key(tasks.WORKER, record.worker), Delete(row[0], row[1])
         if record.worker != self._lease.name:
-            return [] if lease_key in workers else [unheld, CheckVersion(lease_key, 0), *rows.to_front(record)]
-        if row[1] in self._jobs:
+            return (
+                [] if lease_key in workers else [unheld, CheckVersion(lease_key, 0), *(yield from self._back(record))]
+            )
+        if token_of(record, row[1]) in self._jobs:
             return []
-        return [unheld, *rows.to_front(record.uncharged() if record in self._unanswered else record)]
+        return [unheld, *(yield from self._back(record.uncharged() if record in self._unanswered else record))]
+
+    def _back(self, record: Record) -> Steps[list[AtomicOperation]]:
+        if record.follow_up is None:
+            return self._rows.to_front(record)
+        return (yield from succession(self._rows, record, self._around))

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from contextlib import suppress
 from copy import copy
+from functools import partial
 from math import inf
 from typing import Final, NamedTuple
 
@@ -12,9 +13,11 @@ from zkv.core.apps.queues.source import OUTAGE_PAUSE_S
 from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.apps.tasks import pauses
 from zkv.core.apps.tasks.dates import NewDates
+from zkv.core.apps.tasks.follow_ups import add_follow_up, succession_in
 from zkv.core.apps.tasks.held import TaskJob, completion, end_of_hold
 from zkv.core.apps.tasks.inventory import stored_queues
 from zkv.core.apps.tasks.options import TaskOptions
+from zkv.core.apps.tasks.own_transactions import in_own_transaction
 from zkv.core.apps.tasks.rates import count_late_start
 from zkv.core.apps.tasks.stored_job import JobStatus, StoredJob
 from zkv.core.client import operations as ops
@@ -138,7 +141,13 @@ class TaskJobs:
         """Add a job, now or at the commit of a transaction. It is due after `delay_s`, or at the time of day `at_ms`.
 
         With an `id`, nothing is added while a job with that id is unfinished, is a dead letter, or has its result.
+        With `unique="waiting"`, only a waiting job prevents that: a dead letter or a result is replaced, and a held job
+        gets a follow-up.
         """
+        is_repeatable = id is not None and self._options.unique == "waiting"
+        if is_repeatable and transaction is None:
+            call = partial(self.enqueue, data, key=key, id=id, delay_s=delay_s, at_ms=at_ms)
+            return (yield from in_own_transaction(lambda own: call(transaction=own)))
         rows, wait_ms = self._rows, delay_ms(max(seconds(delay_s, "delay_s"), 0))
         if wait_ms and at_ms is not None:
             raise InvalidRequest("at and delay_s cannot be combined")
@@ -165,7 +174,10 @@ class TaskJobs:
                 at_ms = None
         try:
             if transaction is not None:
-                is_new = yield from self._join(transaction, record, wait_ms, at_ms, unused, writes)
+                if is_repeatable:
+                    is_new = yield from self._join_repeatable(transaction, record, wait_ms, at_ms, body)
+                else:
+                    is_new = yield from self._join(transaction, record, wait_ms, at_ms, unused, writes)
                 return Enqueued(record.id.removeprefix(self._owner.id), is_new)
             entry = yield from (rows.enqueue(record, wait_ms) if at_ms is None else self._dates.enqueue(record, at_ms))
         except ZkvError as error:
@@ -197,6 +209,21 @@ class TaskJobs:
         transaction.end_operation()
         return True
 
+    def _join_repeatable(
+        self, transaction: TransactionBuffer, record: Record, wait_ms: int, at_ms: int | None, body: Put
+    ) -> Steps[bool]:
+        """Add a job to a transaction, unless one with its id waits. The commit then requires that it still waits."""
+        rows = self._rows
+        held, dead = rows.held_key(record.id), rows.dead_key(record.id)
+        transaction.require_open()
+        found = yield from transaction.mget(rows.table, [body.key, held, dead], check=True)
+        if (value := found[held]) is not None:
+            return add_follow_up(transaction, rows, rows.record((held, 0, value)), (record, body), wait_ms, at_ms)
+        if found[body.key] is not None and found[dead] is None:
+            return False
+        replaced = dead, rows.key(tasks.VALUE, record.id), rows.key(tasks.CANCELLED, record.id)
+        return (yield from self._join(transaction, record, wait_ms, at_ms, [], [body, *map(Delete, replaced)]))
+
     def confirm_start(self, job: TaskJob) -> Steps[bool]:
         """Return whether the task's rate lets a claimed job start now. Only a late start needs requests."""
         assert self._options.rate is not None
@@ -213,9 +240,33 @@ class TaskJobs:
             return TaskRows(app, job.queue, tenants.partition_of(app, tenant))
         return self._rows if job.queue == self._options.queue else TaskRows(app, job.queue)
 
-    def acknowledge(self, job: TaskJob, result: bytes | None, transaction: TransactionBuffer) -> None:
-        """Finish a job at the commit of a transaction, which raises LeaseLost if the worker no longer holds the job."""
+    def read_follow_up(self, job: TaskJob, transaction: TransactionBuffer) -> Steps[None]:
+        """Read whether a job has a follow-up. One that arrives between this and the commit is a conflict."""
         rows = self._rows_of(job)
+        yield from transaction.get(rows.table, rows.held_key(job.record.id), check=True)
+
+    def _hands_over(self, rows: TaskRows, job: TaskJob, transaction: TransactionBuffer) -> bool:
+        """Replace a job by its follow-up, if the transaction has read one or has added it."""
+        key = rows.held_key(job.record.id)
+        if (value := transaction.value(rows.table, key)) is None:
+            return False
+        held = rows.record((key, 0, value))
+        if held.follow_up is None or held.follow_up.token != job.token:
+            return False
+        transaction.begin_operation()
+        transaction.write(rows.table, Delete(key))  # the read is its condition
+        succession_in(transaction, rows, held, self._around)
+        transaction.end_operation()
+        return True
+
+    def acknowledge(self, job: TaskJob, result: bytes | None, transaction: TransactionBuffer) -> None:
+        """Finish a job at the commit of a transaction, which raises LeaseLost if the worker no longer holds the job.
+
+        With `unique="waiting"`, `read_follow_up` comes first. Otherwise a follow-up also makes the commit raise that.
+        """
+        rows = self._rows_of(job)
+        if self._options.unique == "waiting" and self._hands_over(rows, job, transaction):
+            return
         writes = completion(rows, self._options, job.record, result)
         transaction.begin_operation()
         transaction.write_or_raise(rows.table, end_of_hold(rows, job), job.lost)

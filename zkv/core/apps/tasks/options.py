@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable
 from math import inf
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple, get_args
 
 from zkv import limits
 from zkv.core.apps.queues.settings import Policy, delay_ms, policy_of
@@ -12,6 +12,7 @@ from zkv.core.client.durations import Duration
 from zkv.core.formats import tasks
 from zkv.errors import InvalidRequest
 
+Unique = Literal["once", "waiting"]
 LEASE_S: Final = 30
 _JOB_ID: Final = re.compile(r"[0-9a-f]{32}")
 _RATE: Final = re.compile(r"([1-9][0-9]{0,8})/([1-9][0-9]{0,3})?(s|min|m|h|d)")
@@ -40,6 +41,7 @@ class TaskOptions(NamedTuple):
     key_in: Callable[[bytes], str] | None = None  # finds the key in the data of a job that was queued without limits
     skip_if_unfinished: bool = False
     per_tenant: bool = False
+    unique: Unique | None = None  # what an id of the caller's choice means; None: it is in use while a row has it
 
     @property
     def label(self) -> str:
@@ -76,6 +78,7 @@ def task_options(  # noqa: PLR0913 - they are the options of the decorator
     skip_if_unfinished: bool = False,
     result_ttl_s: Duration = 86_400,
     per_tenant: bool = False,
+    unique: Unique | None = None,
 ) -> TaskOptions:
     """Check the options of a task. Raises InvalidRequest."""
     _require_text(name, "the name of a task")
@@ -91,12 +94,14 @@ def task_options(  # noqa: PLR0913 - they are the options of the decorator
     for option, value in ("skip_if_unfinished", skip_if_unfinished), ("per_tenant", per_tenant):
         if type(value) is not bool:
             raise InvalidRequest(f"{option} must be True or False, not {value!r}")
+    if unique is not None and unique not in get_args(Unique):
+        raise InvalidRequest(f'unique must be "once" or "waiting", not {unique!r}')
     if skip_if_unfinished and cron is None:
         raise InvalidRequest("skip_if_unfinished has no effect without cron")
     label = tasks.label_of(name, per_tenant=per_tenant)
     policy, schedule = policy_of(LEASE_S, max_attempts, backoff_s), _schedule(label, cron, timezone)
     options = TaskOptions(name, tasks.tag_of(label), queue, policy, concurrency, _rate(rate), schedule, result_ttl_ms)
-    return options._replace(skip_if_unfinished=skip_if_unfinished, per_tenant=per_tenant)
+    return options._replace(skip_if_unfinished=skip_if_unfinished, per_tenant=per_tenant, unique=unique)
 
 
 def _rate(rate: str | None) -> Rate | None:

@@ -13,6 +13,7 @@ from zkv.core.apps.queues.held_job import dead_letter
 from zkv.core.apps.queues.rows import Record, Span, name_of
 from zkv.core.apps.queues.settings import Surroundings
 from zkv.core.apps.queues.task_rows import FRONT, TaskRows
+from zkv.core.apps.tasks.follow_ups import next_record
 from zkv.core.apps.tasks.inventory import stored_queues
 from zkv.core.apps.tasks.pauses import open_to_tenants
 from zkv.core.apps.tenants.tenant import KnownTenants, Tenant
@@ -117,10 +118,14 @@ def _copy(
     if kind not in (*_RECORDS, queues.TIMED) or not value:  # an empty row of TIMED is the timer of a rate
         return []
     old = rows.record((key, 0, value))
+    if has_follow_up := old.follow_up is not None:
+        old = next_record(old, times_ms[1])
     subqueue = old.subqueue and tenant_id + tasks.without_tenant(old.subqueue)
     record = replace(old, id=tenant_id + tasks.without_tenant(old.id), subqueue=subqueue, tenant=name)
     if kind == queues.DEAD:  # longer names leave less room for the traceback
         return [dead_letter(rows, record, record.note, record.time_ms, record.traceback)]
+    if has_follow_up:
+        return _dated_copy(rows, record, rows.timed_key(0, old.id), *times_ms)
     if kind == queues.HELD:
         return rows.to_front(replace(record.uncharged(), worker="", time_ms=0, is_counted=False))
     if kind == queues.TIMED:

@@ -34,7 +34,9 @@ _options: Final = partial(task_options, max_attempts=1_000, backoff_s=0.001)
 _TASKS: Final = {
     "book": _options("book"),
     "serial": _options("serial", concurrency=1),
-    "paced": _options("paced", concurrency=2, rate="4/s"),  # the only one without a transaction
+    "paced": _options("paced", concurrency=2, rate="4/s"),  # it never has a transaction
+    "credit": _options("credit", unique="once"),  # it has no result
+    "publish": _options("publish", unique="waiting"),
     "tick": _options("tick", cron="*/2 * * * * *"),
 }
 _TICK_MS: Final = 2_000
@@ -60,7 +62,9 @@ class AppTasks:
         self._states: dict[bytes, str] = {}  # that the waiters have seen, by the data of the job
         self._workers = [self._new_worker(list(_TASKS)), self._new_worker(rng.sample(list(_TASKS), 3))]
         self._killed: list[SimWorker] = []
-        self._producer = self._start(self._produce())
+        self._effects_allowed: dict[bytes, tuple[int, ...]] = {}  # by the data of a job with `unique`
+        self._edits = self._published = 0  # the last edit, and the last one before the start of an attempt
+        self._producers = [self._start(steps) for steps in (self._produce(), self._credit(), self._edit())]
         self._start(self._kill_workers())
 
     def _start(self, steps: Steps[object]) -> SimOperation:
@@ -98,27 +102,57 @@ class AppTasks:
                 if status.state != "cancelled" and status.result != name.encode():
                     self._scene.report.fail(f"the waiter of job {name} got {status}")
 
-    def _enqueue(self, task: str, name: str) -> Steps[None]:
+    def _credit(self) -> Steps[None]:
+        """Queue each id again after its job has ended, as a repeated webhook does."""
+        while not self._is_stopping:
+            name = f"credit {len(self._effects_allowed)}"
+            self._effects_allowed[name.encode()] = (1,)
+            for _ in range(2):
+                yield from _persist(partial(self._enqueue, "credit", name))
+                yield from self._jobs["credit"].wait(name, None)
+            yield Pause(1)
+
+    def _edit(self) -> Steps[None]:
+        """Queue one id after each edit. Its last job must begin after the last edit, and only new jobs may run."""
+        while not self._is_stopping:
+            for _ in range(self._rng.randint(1, _BURST)):
+                yield Pause(self._rng.choice([0, 0.05, 0.2, 0.5]))
+                self._edits += 1
+                name = f"publish {self._edits}"
+                is_new, is_certain = yield from _persist(partial(self._enqueue, "publish", name, "page"))
+                if is_certain:  # a repeated call can queue a job each time
+                    self._effects_allowed[name.encode()] = (0, 1) if is_new else (0,)
+            yield from self._jobs["publish"].wait("page", None)
+            if self._published != self._edits:
+                self._scene.report.fail(f"no job has begun after edit {self._edits}, but after {self._published}")
+
+    def _enqueue(self, task: str, name: str, job_id: str = "") -> Steps[bool]:
         transaction = TransactionBuffer() if self._rng.random() < 0.4 else None
         delay_s = 0 if task == "serial" else self._rng.choice([0, 0, 0.1])
-        yield from self._jobs[task].enqueue(name.encode(), id=name, delay_s=delay_s, transaction=transaction)
+        jobs = self._jobs[task]
+        job = yield from jobs.enqueue(name.encode(), id=job_id or name, delay_s=delay_s, transaction=transaction)
         if transaction is not None:
             transaction.write(apps.TABLE, Increment(_EFFECTS, 1))
             yield from transaction.run_commit()
+        return job.is_new
 
     def _run(self, job: TaskJob) -> Steps[Ending]:
         self._attempts.append(job)
         task, rng = job.record.task, self._rng
+        if task == "publish":
+            self._published = self._edits
         yield Pause(rng.choice([0, 0.05, 0.2]))
         if rng.random() < 0.2:
             return Ending(rng.choice([Way.RETRY, Way.POSTPONED, Way.RELEASED]), delay_ms=rng.choice([0, 50]))
         try:
             yield from self._check_concurrency(task)
-            if task == "paced":
+            if task == "paced" or (task == "publish" and rng.random() < 0.5):
                 return Ending(Way.DONE, result=job.data)
             transaction = TransactionBuffer()
             transaction.write(apps.TABLE, Increment(_EFFECTS + (job.data or job.record.id.encode()), 1))
-            self._jobs[task].acknowledge(job, job.data or None, transaction)
+            if task == "publish":
+                yield from self._jobs[task].read_follow_up(job, transaction)
+            self._jobs[task].acknowledge(job, None if task == "credit" else job.data or None, transaction)
             yield from transaction.run_commit()
         except ZkvError as error:
             if not is_caused_by_faults(error):
@@ -139,7 +173,7 @@ class AppTasks:
     def check(self) -> None:
         """Wait for the last waiter and for the job of a recent tick. Then add each failure to the run's report."""
         scene, recent = self._scene, self._around.wall_ms() // _TICK_MS
-        scene.wait("the wait for the jobs of tasks", lambda: not self._producer.is_running)
+        scene.wait("the wait for the jobs of tasks", lambda: not any(one.is_running for one in self._producers))
         scene.wait("the wait for a tick", lambda: max(self._ticks().values(), default=0) >= recent)
         for worker in self._workers:
             worker.kill()
@@ -160,6 +194,9 @@ class AppTasks:
         for name, state in self._states.items():
             if effects.get(name, 0) != (state == "done" and not name.startswith(b"paced")):
                 yield f"the job {name!r} is {state}, and has taken effect {effects.get(name, 0)} times"
+        for name, allowed in self._effects_allowed.items():
+            if effects.get(name, 0) not in allowed:
+                yield f"the unique job {name!r} has taken effect {effects.get(name, 0)} times"
         ticks = self._ticks()
         yield from [
             f"the job of a tick has taken effect twice: {one}" for one in ticks if effects.get(one.encode(), 0) > 1

@@ -1,19 +1,18 @@
 """Queues and finds the jobs of a task in one tenant (rule 103)."""
 
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 from zkv.core.apps.tasks.held import TaskJob
 from zkv.core.apps.tasks.jobs import Enqueued, Owner, TaskJobs
+from zkv.core.apps.tasks.own_transactions import in_own_transaction
 from zkv.core.apps.tasks.stored_job import JobStatus
 from zkv.core.apps.tenants.tenant import KnownTenants, Tenant
-from zkv.core.client.steps import Pause, Steps
+from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
-from zkv.errors import Conflict, ZkvError
+from zkv.errors import ZkvError
 
 T = TypeVar("T")
-_ATTEMPTS_MAX: Final = 100
-_CONFLICT_PAUSE_S: Final = 0.001  # times the number of the attempt
 
 
 class TenantJobs:
@@ -32,22 +31,7 @@ class TenantJobs:
             raise error.with_effect("none") from None
         if transaction is not None:
             return (yield from self._enqueue(data, transaction, options))
-        attempt = 0
-        while True:
-            own = TransactionBuffer()
-            own.may_assume = not attempt
-            try:
-                enqueued = yield from self._enqueue(data, own, options)
-                yield from own.run_commit()
-            except Conflict:
-                if attempt >= _ATTEMPTS_MAX:
-                    raise
-            except ZkvError as error:
-                raise error.with_effect(error.effect if own.may_have_effect else "none") from None
-            else:
-                return enqueued
-            yield Pause(attempt * _CONFLICT_PAUSE_S)
-            attempt += 1
+        return (yield from in_own_transaction(lambda own: self._enqueue(data, own, options)))
 
     def _enqueue(self, data: bytes, transaction: TransactionBuffer, options: dict[str, Any]) -> Steps[Enqueued]:
         jobs = yield from self.resolved(transaction)

@@ -167,7 +167,7 @@ def test_handle_belongs_to_its_transaction_until_that_ends(zkv_client: zkv.Clien
 def test_cancellation_that_is_awaited_too_late_is_refused(zkv_client: zkv.Client) -> None:
     app, late = zkv_client.app("clinic").aio, []
 
-    @app.task
+    @app.task(unique="waiting")
     def remind() -> None: ...
 
     async def forget(txn: zkv.AsyncTransaction) -> None:

@@ -79,7 +79,7 @@ class Bakery:
         def deliver(city: str, number: int) -> None:
             ran.append((city, number))
 
-        @app.task(rate="2/3000d")
+        @app.task(rate="2/3000d", unique="waiting")
         def advertise(number: int) -> None:
             ran.append(("advertise", number))
 

@@ -110,7 +110,7 @@ class Library:
             def count_words(document: dict[str, Any]) -> None:
                 document["words"] = len(document["text"].split())
 
-        @app.task
+        @app.task(unique="waiting")
         def remind(what: str) -> None:
             ran.append(what)
 

@@ -43,7 +43,7 @@ class Billing:
         self.notes = app.collection("notes", per_tenant=True, indexes=[zkv.Index([("text", "text")])])
         self.plans = app.collection("plans")
 
-        @app.task(per_tenant=True)
+        @app.task(per_tenant=True, unique="waiting")
         def send(owner: str) -> None:
             self._ran.append((zkv.current_job().tenant, owner))
 

@@ -32,6 +32,12 @@ class Break(NamedTuple):
 
 BREAKS = [
     Break("models.md", "as_stored=True", changelog="as_stored"),
+    Break(
+        "jobs.md",
+        "@clinic.task\ndef remind",
+        changelog='unique="waiting"',
+        instead='@clinic.task(unique="waiting")\ndef remind',
+    ),
 ]
 
 

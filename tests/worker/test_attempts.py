@@ -299,7 +299,7 @@ def test_error_in_a_block_does_not_silently_discard_the_writes_of_a_task(app: zk
 
 
 def test_job_that_was_never_queued_has_not_returned_none(app: zkv.App) -> None:
-    task = app.task(coroutine)
+    task = app.task(coroutine, unique="waiting")
     with app.client.transaction() as txn:
         discarded = task.within(txn).enqueue()
         txn.cancel()
@@ -325,7 +325,7 @@ def test_job_of_a_tick_has_the_key_of_the_default_arguments(app: zkv.App) -> Non
 
 
 def test_handle_finds_a_job_in_the_former_queue_of_its_task(app: zkv.App) -> None:
-    before, deployed = app.task(queue="slow")(coroutine), zkv.App(app.name)
+    before, deployed = app.task(queue="slow", unique="waiting")(coroutine), zkv.App(app.name)
     deployed.task(queue="fast")(coroutine).enqueue()
     waiting, cancelled = deployed.job(before.enqueue().id), deployed.job(before.using(id="chosen").enqueue().id)
     with pytest.raises(zkv.Timeout, match="still queued"):

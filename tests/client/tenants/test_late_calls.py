@@ -32,7 +32,7 @@ def test_a_late_enqueue_keeps_the_tenant_of_its_call(app: zkv.App) -> None:
 
 
 def test_a_task_in_a_transaction_keeps_the_tenant_of_within(app: zkv.App) -> None:
-    @app.task(per_tenant=True)
+    @app.task(per_tenant=True, unique="waiting")
     def send() -> None: ...
 
     def queue(txn: zkv.Transaction) -> None:

@@ -108,7 +108,7 @@ def test_follow_up_keeps_its_delay_or_date(site: TaskSite, is_dated: bool, has_t
     assert is_new(site, PUBLISH, b"second", **({"at_ms": site.wall_ms() + 2_000} if is_dated else {"delay_s": 2}))
     ending = commit(site, PUBLISH, job, with_follow_up_read(site, PUBLISH, job)) if has_transaction else DONE
     assert (claimed_after(site, dispatcher, job, ending), state(site, PUBLISH)) == ([], "delayed")
-    site.pass_ms(2_200)
+    site.pass_ms(4_000)
     assert [one.data for one in site.claim(dispatcher)] == [b"second"]
 
 

@@ -9,7 +9,7 @@ from hashlib import blake2b
 from zkv.client.migrations.report import MigrationFinding, MigrationReport
 from zkv.core.client.steps import Pause, Steps
 from zkv.core.formats import upkeep
-from zkv.core.shard.atomic_batch import CheckVersion
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete
 from zkv.documents.store.catalogue import placements
 from zkv.documents.store.catalogue.placements import ADOPTED, COPYING, PER_TENANT, Stored, read_stored
@@ -102,7 +102,7 @@ class PlacementsRun:
         if stored.record is not None and stored.record.value not in (ADOPTED, adopted_at(writes)):
             advice = "stop its writers and repeat `zkv tenants adopt`, or drop it if the tenants' copies are right"
             raise _Misplaced(NotPossible("the shared collection has changed since its adoption", advice=advice))
-        also = [stored.put(PER_TENANT), *writes]
+        also: list[AtomicOperation] = [stored.put(PER_TENANT), *writes]
         # New index rows make the processes that have cached the source read the record.
         if self._changes and not (yield from catalogue.change_indexes(source, source.indexes, also=also)):
             return False

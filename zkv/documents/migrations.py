@@ -12,7 +12,6 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.scalars.nesting_depth import check_depth
-from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.validators import require_valid
 from zkv.documents.store.document_store import DocumentStore
@@ -22,14 +21,12 @@ from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, N
 from zkv.documents.store.layout.document_size import require_size
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.query_execution import Matches, Query
-from zkv.documents.store.writing.commits import until_done
 from zkv.documents.store.writing.second_nulls import without_optional_nulls
 from zkv.documents.store.writing.update_delete_many import modify_all
 
 PAGE_DOCUMENTS = 200  # they share a commit, which another write to any of them delays
 _STORING: Final = "the collection refuses the result"
 Change = Callable[[Document], Document]  # it leaves its argument as it is, and raises Rejected
-Admit = Callable[[Document], None]  # it raises Rejected for a stored document that no step may change
 
 
 class Rejected(DocumentError):
@@ -65,16 +62,17 @@ class Outcome(NamedTuple):
 class _Rules:
     """Decides what becomes of a document, without any request."""
 
-    def __init__(self, migrations: Sequence[Migration], in_form: Change, admit: Admit, collection: Collection) -> None:
+    def __init__(
+        self, migrations: Sequence[Migration], in_form: Change, settled: Change, collection: Collection
+    ) -> None:
         collation = effective(None, collection.collation)
         self._tests = [(one, Query(one.filter, collation=collation).compile_filter().matches) for one in migrations]
         self._in_form = in_form
-        self._admit = admit
+        self._settled = settled
         self._validation = collection.validation
 
     def outcome(self, stored: Document) -> Outcome:
         try:
-            self._admit(stored)
             return self._migrated(stored)
         except Rejected as rejection:
             return Outcome(stored, rejection=rejection)
@@ -82,7 +80,8 @@ class _Rules:
             return Outcome(stored, rejection=Rejected(_STORING, error.what))
 
     def _migrated(self, stored: Document) -> Outcome:
-        document, has_new_form = stored, False
+        document = self._settled(stored)
+        has_new_form = document is not stored
         done: list[Migration] = []
         while True:  # a default of the model can make a migration match
             while (migration := self._first_match(document)) is not None:
@@ -143,14 +142,17 @@ def migrate_documents(
     report: Callable[[Sequence[Outcome]], None],
     *,
     writes: bool,
-    admit: Admit = lambda _: None,
+    settled: Change = lambda document: document,
 ) -> Steps[None]:
-    """Read all documents, and `report` the outcomes of each page. Only with `writes` are they stored before."""
+    """Read all documents, and `report` the outcomes of each page. Only with `writes` are they stored before.
+
+    A document passes `settled`, then its migrations, and then `in_form`.
+    """
     state = store._state
     collection = yield from state.catalogue.without_view(namespace)
     if collection is None:
         return
-    rules = _Rules(migrations, in_form, admit, collection)
+    rules = _Rules(migrations, in_form, settled, collection)
     scan = Matches(state, namespace, Query())
     while not scan.is_finished:
         page = yield from scan.next_page(PAGE_DOCUMENTS)
@@ -159,16 +161,6 @@ def migrate_documents(
         if writes and changed:
             yield from _store(state, namespace, _PageUpdate(rules, outcomes), changed)
         report(list(outcomes.values()))
-
-
-def record_renames(store: DocumentStore, namespace: Namespace, form: Form) -> Steps[None]:
-    """Record the renamed fields of a model in an existing collection, as the model's first write does."""
-
-    def write_nothing(_: Collection) -> Steps[None]:
-        yield from ()
-
-    if form.renames and (yield from store._state.catalogue.without_view(namespace)) is not None:
-        yield from until_done(store.in_form(form)._state, namespace, write_nothing, creates=False)
 
 
 def finders_of_existing(store: DocumentStore, namespace: Namespace) -> Steps[list[DuplicateFinder]]:

@@ -23,13 +23,14 @@ def database(shop: Shop) -> zkv.Database:
     return zkv.Database(Scope(ask, lambda: store, models=DeclaredModels()), "shop")
 
 
-def migrate(*handles: Any) -> None:
+def migrate(*handles: Any, is_check: bool = False, old_release_stopped: bool = False) -> MigrationReport:
     """Migrate the documents of a collection for the models of these handles."""
-    scope, models = handles[0]._scope, [one._declared for one in handles]
-    declared = DeclaredCollection(models, [], [one.indexes for one in models])
-    run = CollectionRun(scope.client_store(), models[0].namespace, declared, MigrationReport(False))
+    scope, models, report = handles[0]._scope, [one._declared for one in handles], MigrationReport(is_check)
+    declared = DeclaredCollection(models, [], [one.indexes for one in models], old_release_stopped=old_release_stopped)
+    run = CollectionRun(scope.client_store(), models[0].namespace, declared, report)
     _run(scope, run.text_marks())
     _run(scope, run.documents(lambda *_: None))
+    return report
 
 
 def build_guard_indexes(handle: Any, *, prune: bool = False) -> None:

@@ -14,7 +14,6 @@ from pydantic import BaseModel, BeforeValidator, EmailStr, Field, RootModel, cre
 from typing_extensions import TypeAliasType
 
 import zkv
-from tests.client.models.carts import Cart, Line
 from tests.client.models.memory_database import build_guard_indexes, database, holding, migrate
 from tests.documents.store.shop import Shop
 
@@ -179,13 +178,6 @@ def test_default_that_cannot_be_stored_counts_as_missing() -> None:
     users = holding(User, {"visits": [{}]}, {"seen": new_year}, indexes=["seen"])
     assert [one.id for one in users.find({"seen": {"$gte": new_year}})] == [1]
     assert [one.id for one in users.find({"visits.count": 1, "visits.at": None}, sort="seen")] == [0]
-
-
-@pytest.mark.parametrize(("lines", "kept"), [([Line("c")], [None]), ([Line("b", 5), Line("c")], [2, None])])
-def test_list_that_an_update_sets_is_not_blocked_by_an_undeclared_field(lines: list[Line], kept: Any) -> None:
-    carts = holding(Cart, {"lines": [{"sku": "a", "gift": 1}, {"sku": "b", "gift": 2}]})
-    carts.update_one({}, {"$set": {"lines": lines}})
-    assert (carts.find_one().lines, [one.get("gift") for one in carts.raw.find_one()["lines"]]) == (lines, kept)
 
 
 def test_update_removes_a_leftover_that_would_undo_it_and_says_nothing_new() -> None:

@@ -4,7 +4,6 @@ from datetime import date, datetime
 from decimal import Decimal
 from itertools import count
 from typing import Any
-from unittest.mock import ANY
 from uuid import UUID
 
 import pytest
@@ -35,7 +34,6 @@ def carts() -> Any:
     [
         ([Line("b"), Line("c"), Line("a")], [2, None, 1]),
         ([Line("b")], [2]),
-        ([Line("a", 5), Line("b", 6), Line("c")], [1, 2, None]),
         ([], []),
     ],
 )
@@ -44,7 +42,7 @@ def test_undeclared_fields_follow_their_items(carts: Any, lines: list[Line], kep
     assert (carts.find_one().lines, gifts(carts), carts.raw.find_one()["paid"]) == (lines, kept, True)
 
 
-@pytest.mark.parametrize("lines", [[Line("a"), Line("c")], [Line("b", 2)]])
+@pytest.mark.parametrize("lines", [[Line("a"), Line("c")], [Line("b", 2)], [Line("a", 5), Line("b")]])
 def test_save_is_refused_only_if_an_undeclared_field_has_no_clear_place(carts: Any, lines: list[Line]) -> None:
     with pytest.raises(zkv.DocumentError, match="undeclared field `gift`") as caught:
         carts.replace_one({"id": 0}, Cart(0, lines))
@@ -70,24 +68,25 @@ def test_operators_see_items_as_they_are_read(carts: Any, update: Any, lines: li
 
 def test_undeclared_fields_follow_the_values_of_a_dict() -> None:
     carts = holding(Cart, {"by_name": {name: {"sku": name, "gift": name} for name in "abc"}})
-    carts.replace_one({}, Cart(0, by_name={"a": Line("z"), "moved": Line("b")}))
+    carts.replace_one({}, Cart(0, by_name={"a": Line("a"), "moved": Line("b")}))
     assert {name: one["gift"] for name, one in carts.raw.find_one()["by_name"].items()} == {"a": "a", "moved": "b"}
 
 
 def test_other_variant_keeps_nothing_of_the_old_one() -> None:
     model = models(payment=Card | Bill)[0]
     orders = holding(model, {"payment": {"kind": "card", "number": "1", "bank": "b"}})
-    orders.replace_one({"payment.fee": 0}, model(payment=Card(number="2")))
-    assert orders.raw.find_one()["payment"] == {"kind": "card", "number": "2", "bank": "b", "fee": 0}
+    orders.replace_one({"payment.fee": 0}, model(payment=Card(number="1")))
+    assert orders.raw.find_one()["payment"] == {"kind": "card", "number": "1", "bank": "b", "fee": 0}
     orders.replace_one({}, model(payment=Bill(days=3)))
     assert orders.raw.find_one()["payment"] == {"kind": "bill", "days": 3}
 
 
-def test_documents_of_another_model_get_no_defaults_and_are_replaced_whole() -> None:
+def test_documents_of_another_model_get_no_defaults_and_are_not_replaced() -> None:
     cards = holding(Card, {"kind": "bill", "days": 3}, {"number": "1"}, indexes=["fee"])
     assert cards.delete_many({"fee": 0}).deleted_count == 1
-    cards.replace_one({}, Card(number="2"))
-    assert cards.raw.find_one() == {"_id": 0, "kind": "card", "number": "2", "fee": 0}
+    with pytest.raises(zkv.DocumentError, match=r"no Card.*`update_one`.*`raw`"):
+        cards.replace_one({}, Card(number="2"))
+    assert cards.raw.find_one() == {"_id": 0, "kind": "bill", "days": 3}
 
 
 @pytest.mark.parametrize("indexes", [[], ["credits"]])
@@ -143,27 +142,6 @@ def test_id_that_is_stored_as_text_is_found(text: str, is_sharded: bool) -> None
     assert things.find_one({"id": ID}) is None
 
 
-@pytest.mark.parametrize("indexes", [[], ["remark"]])
-def test_two_names_stay_equal_or_are_refused(indexes: list[str]) -> None:
-    things = holding(Renamed, {"note": "a"}, indexes=indexes)
-    things.update_one({"remark": "a"}, {"$set": {"remark": "b"}})
-    things.replace_one({"remark": "b"}, Renamed(id=0, remark="c"))
-    assert things.raw.find_one() == {"_id": 0, "remark": "c", "note": "c", "_zkv_copy_note": ANY}
-    things.raw.update_one({}, {"$set": {"note": "from the old release"}})
-    with pytest.raises(zkv.CodecError, match=r"different values.*zkv migrate"):
-        things.find_one()
-
-
-def test_old_name_that_a_backfill_has_left_is_only_logged(caplog: pytest.LogCaptureFixture) -> None:
-    class Backfilled(Renamed):
-        """A process warns once for each model."""
-
-    things = holding(Backfilled, {"note": "outdated", "remark": "a"})
-    things.replace_one({}, Backfilled(id=0, remark="b"))
-    assert things.find_one().remark == "b"
-    assert "different values" in caplog.text
-
-
 def test_name_that_a_validator_reads_does_not_undo_a_save() -> None:
     class Ticket(BaseModel):
         subject: str
@@ -194,13 +172,13 @@ def test_migrated_document_has_the_form_of_the_model_and_its_other_fields() -> N
         price: Decimal
         lines: list[Line]
 
-    stored = {"_id": 0, "note": "a", "day": str(DAY), "price": 0.1, "lines": [{"sku": "a", "gift": 1}], "paid": True}
+    stored = {"_id": 0, "remark": "a", "day": str(DAY), "price": 0.1, "lines": [{"sku": "a", "gift": 1}], "paid": True}
     orders = holding(Order, stored)
     before, migrated = orders.find_one(), orders._declared.form.migrated(stored)
     assert orders._declared.form.migrated(migrated) is migrated
     orders.raw.replace_one({}, migrated)
     own = {"remark": "a", "day": {"$type": "date"}, "price": {"$type": "decimal"}, "lines.count": 1}
-    assert orders.raw.count_documents(own | {"note": "a", "lines.gift": 1, "paid": True}) == 1
+    assert orders.raw.count_documents(own | {"lines.gift": 1, "paid": True}) == 1
     assert orders.find_one() == before
 
 
@@ -233,10 +211,9 @@ def test_model_with_extras_decides_about_them() -> None:
     assert things.find_one() == Open(n=2, a=2, b=2)
     things.replace_one({}, Open(a=1))
     assert things.raw.find_one() == {"_id": 0, "n": 1, "a": 1}
-    assert holding(Closed, {"of_other_model": 1}).replace_one({}, Closed(n=2)).modified_count == 1
-    things = holding(Closed, {"n": 1, "leftover": 1})
-    things.replace_one({}, Closed(n=1))
-    assert things.find_one() == Closed(n=1)
+    for stored in ({"of_other_model": 1}, {"n": 1, "leftover": 1}):
+        with pytest.raises(zkv.DocumentError, match="would lose"):
+            holding(Closed, stored).replace_one({}, Closed(n=2))
 
 
 def test_text_of_a_time_in_another_zone_is_found_and_stays_writable() -> None:

@@ -59,9 +59,9 @@ def drawn_document(draw: random.Random, share_of_old: float) -> dict[str, Any]:
     lines = [{"sku": draw.choice("ab"), **either({"count": draw.randint(1, 3)}, {})} for _ in range(draw.randrange(3))]
     return {
         "tenant": either(tenant, str(tenant)),
-        either("d", "due"): either(datetime(2026, 5, day), f"2026-05-0{day}"),
+        "d": either(datetime(2026, 5, day), f"2026-05-0{day}"),
         "total": either(Decimal128(str(total)), total),
-        either("town", "city"): draw.choice(["Oslo", "Rome"]),
+        "town": draw.choice(["Oslo", "Rome"]),
         **either({"fee": Decimal128(draw.choice("12"))}, {}),
         **either({"status": draw.choice(["open", "paid"])}, {}),
         **either({"note": draw.choice([None, "late"])}, {"removed": 1}),

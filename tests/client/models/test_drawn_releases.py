@@ -6,7 +6,7 @@ import random
 from datetime import date
 from decimal import Decimal
 from functools import partial
-from typing import Annotated, Any, Literal, NamedTuple
+from typing import Annotated, Any, NamedTuple
 from uuid import UUID
 
 import msgspec
@@ -14,7 +14,6 @@ import pydantic
 import pytest
 from typing_extensions import TypeAliasType
 
-import zkv
 from tests.client.models.memory_database import database
 from tests.documents.store.cut_memory import CutMemory
 from tests.documents.store.shop import Shop
@@ -196,71 +195,3 @@ ASKED = [  # only a read of the model tells these values
 @pytest.mark.parametrize("seed", [*range(9), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(9, 45))])
 def test_queries_agree_with_models_that_have_factories_validators_and_options(seed: int) -> None:
     check_pair(seed, ASKED[seed % len(ASKED)])
-
-
-TAG = Version(Literal["own"], ["own"], "own")
-OTHER_KINDS = [  # what only the own model has besides its default, and what only the other one has
-    ({"tag": TAG}, {}),
-    ({"tag": TAG}, {"tag": Version(Literal["other"], ["other"], "other")}),
-    ({}, {"d": NUMBERS}),
-    ({}, {"d": NUMBERS._replace(default=1)}),
-    ({"d": NUMBERS._replace(default=1)}, {"d": NUMBERS._replace(default=2)}),
-]
-
-
-@pytest.mark.parametrize("seed", [*range(5), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(5, 40))])
-def test_default_never_changes_a_document_of_another_declared_kind(seed: int) -> None:
-    draw, shop, (own_fields, other_fields) = random.Random(seed), Shop(), OTHER_KINDS[seed % len(OTHER_KINDS)]
-    added = draw.choice([new for old, new in CHANGES + ASKED if old is None and new.kind is not date])
-    own = Release(shop, draw, {"a": NUMBERS, "b": added, **own_fields})
-    other, app = Release(shop, draw, {"a": NUMBERS, **other_fields}), database(shop)
-    own.model.__qualname__, other.model.__qualname__ = "Own", "Other"
-    own.things, other.things = (app.collection("things", one.model) for one in (own, other))
-    for name in draw.sample(["a", "b", "part.b", "lines.b"], draw.randrange(4)):
-        own.things.raw.create_index(name, sparse=draw.random() < 0.3)
-    for id in range(8):
-        (own if id % 2 else other).insert(id)
-    others = own.things.raw.find({"_id": {"$mod": [2, 0]}}).to_list()
-    for _ in range(12):
-        path = draw.choice(["", "part.", "lines."]) + "b"
-        spec = {path: {draw.choice(["$eq", "$lte", "$gte"]): own.value(path)}}
-        assert all(one.id % 2 for one in own.things.find(spec)), spec
-        assert own.things.distinct(path) == own.things.raw.distinct(path)
-        own.things.update_many(spec, {"$inc": {"a": 1}})
-    own.things.delete_many({"b": {"$in": added.values}})
-    assert own.things.raw.find().to_list() == others
-
-
-RENAMES = [  # the new name in Python, the new stored name, and the declaration
-    ("new", "old", {"alias": "old"}),
-    ("new", "new", {"validation_alias": pydantic.AliasChoices("new", "old")}),
-    ("old", "new", {"alias": "new"}),
-]
-
-
-def values_of(model: Any, name: str) -> list[Any]:
-    return [values_at(model, place + name) for place in ("", "part.", "lines.")]
-
-
-@pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(3, 18))])
-def test_both_releases_read_the_same_value_of_a_renamed_field_or_the_read_is_refused(seed: int) -> None:
-    draw, shop, (name, stored, alias) = random.Random(seed), Shop(), RENAMES[seed % 3]
-    version = NUMBERS._replace(default=draw.choice([REQUIRED, 2]))
-    old = Release(shop, draw, {"a": NUMBERS, "old": version})
-    new = Release(shop, draw, {"a": NUMBERS, name: version._replace(alias=alias)})
-    for place in draw.sample(["", "part.", "lines."], draw.randrange(3)):
-        new.things.raw.create_index(place + stored)
-    for id in range(8):
-        old.insert(id)
-        release = draw.choice([old, new])
-        models = release.things.find(sort="id").to_list()
-        release.check_query(models)
-        release.check_write(models)
-        for one in old.things.find().to_list():
-            try:
-                read = new.things.find_one({"id": one.id})
-            except zkv.CodecError:
-                assert (release, stored) == (old, "new")
-                new.things.raw.update_one({"_id": one.id}, {"$unset": {"new": 1, "part.new": 1, "lines.$[].new": 1}})
-                read = new.things.find_one({"id": one.id})
-            assert values_of(read, name) == values_of(one, "old")

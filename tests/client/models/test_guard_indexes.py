@@ -54,8 +54,6 @@ CASES = {
     "nested": Case(zkv.Index("part.count", sparse=True), {"part": {"sku": "a"}}, {"part.count": 1}),
     "items": Case(zkv.Index("lines.count"), {"lines": [{"sku": "a", "count": 2}, {"sku": "b"}]}, {"lines.count": 1}),
     "whole model": Case(zkv.Index("part"), {"part": {"sku": "a"}}, {"part": Line(sku="a")}),
-    "alias": Case(zkv.Index("owner"), {"owner": TENANT}, {"owner": TENANT}),
-    "unique alias": Case(zkv.Index("owner", unique=True), {"owner": TENANT}, {"owner": TENANT}),
     "unique type": Case(zkv.Index("owner", unique=True), {"Owner": str(TENANT)}, {"owner": TENANT}),
     "collated": Case(zkv.Index("tenant", collation={"locale": "en"}), {"tenant": str(TENANT)}, {"tenant": TENANT}),
     "wildcard": Case(zkv.Index("$**"), {}, {"state": "open"}),
@@ -124,9 +122,6 @@ def test_text_search_is_refused_only_if_it_could_miss_a_document() -> None:
     assert tickets.count_documents(TEA) == 0
     with pytest.raises(zkv.DocumentError, match="zkv migrate"):
         tickets.count_documents({"$text": {"$search": "untitled"}})
-    tickets.raw.update_one({"_id": OLD}, {"$set": {"title": "tea"}})
-    with pytest.raises(zkv.DocumentError, match="zkv migrate"):
-        tickets.count_documents(TEA)
 
 
 def test_documents_of_another_model_cause_no_scan() -> None:

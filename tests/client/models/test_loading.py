@@ -47,7 +47,7 @@ def test_field_is_loaded_by_the_class_of_each_stored_value() -> None:
 
 
 def test_id_takes_the_place_of_a_stored_field_of_its_name() -> None:
-    assert read(Open, {"id": 5, "_id": Int64(1), "note": "a"}) == Open(id=1, remark="a")
+    assert read(Open, {"id": 5, "_id": Int64(1), "remark": "a"}) == Open(id=1, remark="a")
     assert read(Plain, {"_id": NOON}) == Plain()
 
 

@@ -309,15 +309,6 @@ class Admin(User):
     role: Literal["admin"] = "admin"
 
 
-def test_a_document_of_another_kind_is_seen_as_stored() -> None:
-    shop = database(Shop())
-    users, admins = shop.collection("people", User), shop.collection("people", Admin)
-    users.insert_one(User(1, "Ann"))
-    admins.insert_one(Admin(2, "Bob"))
-    pipeline = [{"$group": {"_id": "$role", "names": {"$push": "$name"}}}, {"$sort": {"_id": 1}}]
-    assert admins.aggregate(pipeline).to_list() == [{"_id": None, "names": ["Ann"]}, {"_id": "admin", "names": ["Bob"]}]
-
-
 def test_an_id_that_is_stored_as_text_is_converted_although_an_index_lists_the_ids() -> None:
     sales = holding(Sale, {"d": NOON.replace(hour=0)}, {"_id": "7", "d": NOON.replace(hour=0)}, indexes=["due"])
     pipeline = [{"$match": {"due": MAY}}, {"$group": {"_id": None, "sum": {"$sum": "$id"}}}]
@@ -358,7 +349,7 @@ def test_documents_in_the_models_form_cost_the_reads_of_raw_and_no_model(
 def test_the_first_of_each_group_is_found_by_its_default() -> None:
     sales = holding(Sale, {}, indexes=["due"])
     sales.insert_many(Sale(id=n, due=JUNE if n % 2 else date(2020, 1, 1)) for n in range(1, COUNT))
-    sales.raw.insert_one({"_id": COUNT, "due": "2026-07-01"})
+    sales.raw.insert_one({"_id": COUNT, "d": "2026-07-01"})
     sales.raw.create_index("d", **ARRAYS)
     found = sales.aggregate([{"$group": {"_id": "$due"}}])
     assert {one["_id"] for one in found} == {date(2020, 1, 1), MAY, JUNE, date(2026, 7, 1)}

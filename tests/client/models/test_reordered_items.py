@@ -3,11 +3,11 @@
 from datetime import date, datetime
 from decimal import Decimal
 from typing import Annotated, Any
-from uuid import UUID, uuid4
+from uuid import UUID
 
 import pytest
 from bson import Decimal128
-from pydantic import AfterValidator, AliasChoices, BaseModel, BeforeValidator, Field, create_model
+from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, create_model
 
 import zkv
 from tests.client.models.memory_database import holding, migrate
@@ -20,14 +20,13 @@ CHANGES = {
     "text to date": (date, "key", ["2026-09-01", "2026-02-01"]),
     "text to UUID": (UUID, "key", [str(UUID(int=9)), str(UUID(int=2))]),
     "by a validator": (Annotated[Decimal, IN_CENTS], "key", [900, 200]),
-    "renamed": (Annotated[int, Field(validation_alias=AliasChoices("key", "old"))], "old", [9, 2]),
     "inner list": (tuple[int, ...], "key", [[9], [2]]),
 }
 
 
 def things_of(change: str, *, is_set: bool) -> Any:
     annotation, name, (high, low) = CHANGES[change]
-    more = {"active": (bool, True), "token": (UUID, Field(default_factory=uuid4))}
+    more = {"active": (bool, True)}
     item: Any = create_model("Item", key=annotation, **more, __cls_kwargs__={"frozen": True})
     model = create_model("Whole", items=frozenset[item] if is_set else Annotated[list[item], SORTED])
     return holding(model, {"items": [{name: high, "note": "high"}, {name: low, "note": "low", "sale": True}]})

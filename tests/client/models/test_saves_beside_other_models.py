@@ -1,4 +1,4 @@
-"""Writes of one model on documents that another one has written: two names of a field, and whose fields are kept."""
+"""Writes of one model on documents that another one has written: whose fields are kept."""
 
 from dataclasses import dataclass
 from datetime import date
@@ -9,18 +9,13 @@ from typing import Any
 from uuid import uuid4
 
 import pytest
-from pydantic import AliasChoices, BaseModel, Field, create_model
+from pydantic import BaseModel, Field, create_model
 
 import zkv
-from tests.client.models.carts import Bill, Card, Cart, Line, Renamed
+from tests.client.models.carts import Bill, Card, Cart, Line
 from tests.client.models.memory_database import holding
 from tests.client.models.orders import models
-from zkv.client.migrations.forms import in_form
 from zkv.client.models.shapes import fields_in
-
-
-class Aliased(BaseModel):
-    count: int | None = Field(None, alias="n")
 
 
 class Color(Enum):
@@ -35,63 +30,35 @@ class Token(BaseModel):
     value: Any = Field(default_factory=uuid4)
 
 
-@pytest.mark.parametrize("unrelated", [1, "many"])
-def test_unrelated_field_with_the_python_name_is_neither_read_nor_written(unrelated: Any) -> None:
-    things = holding(Aliased, {"n": 1, "count": unrelated})
-    assert things.find_one_and_update({"count": 1}, {"$inc": {"count": 1}}) == Aliased(n=1)
-    things.replace_one({"count": 2}, Aliased(n=3))
-    with pytest.raises(zkv.DocumentError, match="would be read in its place"):
-        things.update_one({}, {"$unset": {"count": 1}})
-    assert things.raw.find_one() == {"_id": 0, "n": 3, "count": unrelated}
+def test_document_of_another_untagged_model_is_not_replaced() -> None:
+    lines = holding(Line, {"draft": "text"}, {"count": 2})
+    with pytest.raises(zkv.DocumentError, match=r"would lose `draft`.*`update_one`.*`raw`") as caught:
+        lines.replace_one({"_id": 0}, Line("a"))
+    assert (caught.value.code, caught.value.effect) == (121, "none")
+    lines.replace_one({"_id": 1}, Line("a"))  # the model declares all that this one has
+    assert lines.raw.find().to_list() == [{"_id": 0, "draft": "text"}, {"_id": 1, "sku": "a", "count": 1}]
 
 
-def test_leftover_old_name_does_not_stop_a_read() -> None:
-    assert holding(Renamed, {"remark": "a", "note": "outdated"}).find_one().remark == "a"
+@pytest.mark.parametrize("is_update", [False, True])
+@pytest.mark.parametrize("place", ["line", "lines", "by_name"])
+@pytest.mark.parametrize("undeclared", ["latitude", "id"])
+def test_changed_object_with_undeclared_fields_is_refused(place: str, undeclared: str, *, is_update: bool) -> None:
+    def at_place(one: Any) -> Any:
+        return {"line": one, "lines": [one], "by_name": {"a": one}}[place]
 
+    model = models(**{place: {"line": Line, "lines": list[Line], "by_name": dict[str, Line]}[place]})[0]
+    stored = {place: at_place({"sku": "a", "count": 1, undeclared: 52})}
+    things = holding(model, stored)
 
-def test_old_name_that_is_set_back_to_the_default_is_noticed() -> None:
-    things = holding(Renamed, {"note": "a"})
-    things.update_one({}, {"$set": {"remark": "b"}})
-    things.raw.update_one({}, {"$set": {"note": ""}})
-    with pytest.raises(zkv.CodecError, match="different values"):
-        things.find_one()
-    with pytest.raises(zkv.DocumentError, match="different values"):
-        things.replace_one({}, Renamed(id=0, remark="b"))
-    things.raw.update_one({}, {"$unset": {"remark": 1}})
-    assert things.find_one().remark == ""
+    def save(line: Line) -> None:
+        new = {place: at_place(line)}
+        things.update_one({}, {"$set": new}) if is_update else things.replace_one({}, model(**new))
 
-
-def test_new_name_can_change_alone_and_outlive_the_old_one() -> None:
-    things = holding(Renamed, {"note": "a"})
-    things.update_one({}, {"$set": {"remark": "b"}})
-    things.raw.update_one({}, {"$set": {"remark": "c"}})
-    assert things.find_one().remark == "c"
-    things.raw.update_one({}, {"$unset": {"note": 1}})
-    assert in_form([things._declared], things.raw.find_one()) == {"_id": 0, "remark": "c"}
-
-
-def test_renames_in_models_that_allow_or_forbid_extras() -> None:
-    class Open(Renamed, extra="allow"):
-        pass
-
-    class Closed(Aliased, extra="forbid"):
-        pass
-
-    things = holding(Open, {"note": "a"}, {"remark": "a", "note": "extra"})
-    things.update_many({}, {"$set": {"remark": "b"}})
-    for one in things.find().to_list():
-        things.replace_one({"id": one.id}, one.model_copy(update={"remark": "c"}))
-    assert [one.model_extra for one in things.find()] == [{}, {"note": "extra"}]
-    assert things.raw.distinct("note") == ["c", "extra"]
-    things = holding(Closed, {"count": 1})
-    things.replace_one({}, Closed(n=2))
-    assert things.raw.find_one() == {"_id": 0, "n": 2}
-
-
-def test_document_of_another_untagged_model_is_replaced_whole() -> None:
-    lines = holding(Line, {"draft": "text"})
-    lines.replace_one({}, Line("a"))
-    assert lines.raw.find_one() == {"_id": 0, "sku": "a", "count": 1}
+    save(Line("a"))
+    for changed in (Line("b"), Line("a", 2)):
+        with pytest.raises(zkv.DocumentError, match=f"undeclared field `{undeclared}`"):
+            save(changed)
+    assert things.raw.find_one() == {"_id": 0, **stored}
 
 
 def test_nested_model_with_another_id_keeps_nothing() -> None:
@@ -109,7 +76,7 @@ def test_tag_does_not_identify_an_item() -> None:
     things = holding(model, {"payments": [{"kind": "card", "number": "1", "bank": "b"}]})
     with pytest.raises(zkv.DocumentError, match="undeclared field `bank`"):
         things.replace_one({}, model(payments=[Card(number="2")]))
-    things.replace_one({}, model(payments=[Card(number="1", fee=1), Card(number="2")]))
+    things.replace_one({}, model(payments=[Card(number="1"), Card(number="2")]))
     assert [one.get("bank") for one in things.raw.find_one()["payments"]] == ["b", None]
 
 
@@ -162,15 +129,9 @@ def test_update_beside_exists_sees_defaults() -> None:
     assert carts.find_one() == Cart(0, [Line("a", 5), Line("b", 3), Line("c", 2)], credits=9)
 
 
-def test_pull_by_exists_keeps_the_old_name_of_other_items() -> None:
-    things = holding(models(items=list[Renamed])[0], {"items": [{"id": 1, "note": "a"}, {"id": 2, "remark": "b"}]})
-    things.update_one({}, {"$pull": {"items": {"remark": {"$exists": True}}}})
-    assert things.raw.find_one()["items"] == [{"id": 1, "note": "a"}]
-
-
 def test_rename_moves_what_is_stored_beside_an_update_of_a_default() -> None:
     class Moves(BaseModel):
-        here: Line | None = Field(None, validation_alias=AliasChoices("here", "old"))
+        here: Line | None = None
         there: Line | None = None
         credits: int = 10
 

@@ -67,12 +67,13 @@ def test_old_model_is_refused_only_while_the_twin_exists(shard_key: str | None, 
 
 
 def test_other_models_and_raw_store_text_beside_a_number() -> None:
-    base, first = database(Shop()), create_model("First", id=int, name=str, kind=(Literal["a", "b"], "a"))
+    shop, first = Shop(), create_model("First", id=int, name=str, kind=(Literal["a", "b"], "a"))
+    base = database(shop)
     base.collection("things", first).insert_many([first(id=id, name="") for id in range(3)])
     migrate(base.collection("things", first))
     for id, fields in enumerate([{"title": (str, "")}, {"name": (str, ""), "kind": (str, "c")}]):
         model = create_model("Second", id=str, **fields)
-        base.collection("things", model).insert_one(model(id=str(id)))
+        database(shop).collection("things", model).insert_one(model(id=str(id)))
     base.collection("things").insert_one({"_id": "2", "name": ""})
     assert base.collection("things").count_documents({}) == 6
 

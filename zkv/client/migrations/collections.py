@@ -6,15 +6,16 @@ from functools import partial
 from typing import Any, Final
 
 from zkv.client.migrations.declarations import DeclaredCollection
-from zkv.client.migrations.forms import in_form, require_equal_names
+from zkv.client.migrations.forms import in_form
 from zkv.client.migrations.lost_rules import ReleaseComparison, ended_rules
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
+from zkv.client.migrations.stored_names import with_own_names
 from zkv.client.models.methods import Declaration
 from zkv.client.models.text_twins import common_readers
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
-from zkv.documents.migrations import Outcome, finder_of_ids, finders_of_existing, migrate_documents, record_renames
+from zkv.documents.migrations import Outcome, finder_of_ids, finders_of_existing, migrate_documents
 from zkv.documents.scalars.types import shown
 from zkv.documents.store.catalogue.view import IsView
 from zkv.documents.store.document_store import DocumentStore
@@ -37,9 +38,6 @@ class CollectionRun:
         self._name = namespace.collection
         self._declared = declared
         self._report = report
-        for other in {one.mapping.model: one for one in declared.models}.values():
-            for one in declared.models:  # they can come from several objects of the app
-                one.declare_beside(other)
         self._models = [one.in_database(namespace.database) if declared.per_tenant else one for one in declared.models]
         self._forms = [one.form for one in self._models]
         self._kept: dict[bytes, set[str]] = {}  # for each `_id` of the page, the fields that `in_form` has kept
@@ -82,12 +80,9 @@ class CollectionRun:
             progress(self._name, read, max(read, total))
 
         models = list({(one.mapping.model, one.mapping.times): one for one in self._models}.values())
-        form, admit = partial(self._in_form, models), partial(require_equal_names, models)
+        form, settled = partial(self._in_form, models), partial(self._with_own_names, models, moves=False)
         migrations, writes = self._declared.migrations, not report.is_check
-        for one in self._forms if writes else ():
-            one.renames.update(one.own_renames)
-            yield from record_renames(store, self._namespace, one)
-        yield from migrate_documents(store, self._namespace, migrations, form, add_page, writes=writes, admit=admit)
+        yield from migrate_documents(store, self._namespace, migrations, form, add_page, writes=writes, settled=settled)
         # Without a step, they could only find a key that has moved to another document during the scan.
         if any(step.subject == self._name for step in report.steps):
             self._add_duplicates(existing, "existing unique index")
@@ -101,7 +96,12 @@ class CollectionRun:
 
     def _in_form(self, models: Sequence[Declaration[Any]], document: Document) -> Document:
         kept = self._kept[encode({"": document["_id"]})] = set()
-        return in_form(models, document, kept)
+        return in_form(models, self._with_own_names(models, document, moves=True), kept)
+
+    def _with_own_names(self, models: Sequence[Declaration[Any]], document: Document, *, moves: bool) -> Document:
+        for one in models:
+            document = with_own_names(one.mapping, document, moves=moves, may_change=self._declared.old_release_stopped)
+        return document
 
     def _add_duplicates(self, finders: Sequence[DuplicateFinder], title: str) -> None:
         for finder in finders:

@@ -1,12 +1,9 @@
 """The form in which a migration stores a document, for a collection with any number of models."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 from zkv.client.models.methods import Declaration
-from zkv.client.models.old_names import unread_names, without_unused_marks
-from zkv.client.models.shapes import Field, Shape
-from zkv.client.models.values import Values
 from zkv.documents.migrations import Rejected
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.errors import CodecError
@@ -19,7 +16,6 @@ def in_form(models: Sequence[Declaration[Any]], document: Document, kept: set[st
 
     `kept` gets the fields whose stored value stays although a read changes it.
     """
-    document = without_unused_marks(document)
     forms: dict[Declaration[Any], Document] = {}
     reasons = []
     for model in models:
@@ -36,36 +32,6 @@ def in_form(models: Sequence[Declaration[Any]], document: Document, kept: set[st
     if len(forms) == 1 or len({encode(form) for form in forms.values()}) == 1:
         return next(iter(forms.values()))
     return _in_common_form(document, forms)
-
-
-def require_equal_names(models: Sequence[Declaration[Any]], document: Document) -> None:
-    """Raise Rejected if the old name of a field may have its last write, which a migration could discard."""
-    for model in [one for one in models if one.form.own_renames]:
-        for name, old in _unread_in_object(model.mapping.values(), document, model.mapping.fields):
-            readers = [one for one in models if _reads(one, document)]
-            if model in readers or not readers:
-                advice = "through `raw`, give both names the right value, or unset both"
-                what = f"an older release may have set or unset `{old}`; {advice}"
-                raise Rejected(f"`{name}` differs from its old name `{old}`", what)
-
-
-def _unread_in_object(values: Values, stored: Document, fields: Sequence[Field]) -> Iterator[tuple[str, str]]:
-    for field in fields:
-        for old in unread_names(stored, field) if field.other_names else ():
-            yield field.stored, old
-        for name in field.names:
-            yield from _unread_in(values, stored.get(name), field.shape)
-
-
-def _unread_in(values: Values, stored: Any, shape: Shape) -> Iterator[tuple[str, str]]:
-    if isinstance(stored, list):
-        for at, item in enumerate(stored):
-            yield from _unread_in(values, item, shape.item(at))
-    elif isinstance(stored, dict) and shape.models:
-        yield from _unread_in_object(values, stored, values.fields_of(values.model_of(stored, shape)))
-    elif isinstance(stored, dict):
-        for entry in stored.values():
-            yield from _unread_in(values, entry, shape.entries)
 
 
 def _reads(model: Declaration[Any], document: Document) -> bool:

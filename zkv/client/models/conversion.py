@@ -1,4 +1,4 @@
-"""Converts the types, names and defaults of a document to those of its model, for a migration.
+"""Converts the types and defaults of a document to those of its model, for a migration.
 
 A validator can take a value from the clock, the host or chance, and no read shows whether it does. So a stored value is
 replaced only by what its annotation makes of it without any validator. Wherever a read returns something else, the
@@ -13,8 +13,7 @@ from zkv.client.models.alignment import aligned
 from zkv.client.models.building import build, by_pydantic
 from zkv.client.models.dict_keys import with_read_keys
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.old_names import with_field
-from zkv.client.models.shapes import Field, Refused, Shape, extra_of, fields_in, is_pydantic
+from zkv.client.models.shapes import Field, Refused, Shape, fields_in, is_pydantic
 from zkv.client.models.values import StoredSet, Values
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.values import MISSING, sort_key
@@ -64,9 +63,8 @@ class Conversion:
             self._build = by_pydantic
         for field in fields:
             if field.stored in read:
-                old = next((stored[name] for name in field.names if name in stored), MISSING)
-                new = self._value(old, read[field.stored], field.shape, f"{kind.__name__}.{field.name}")
-                stored = with_field(stored, field, new, keeps_copies=extra_of(kind) != "forbid")
+                old, place = stored.get(field.stored, MISSING), f"{kind.__name__}.{field.name}"
+                stored = stored | {field.stored: self._value(old, read[field.stored], field.shape, place)}
         return stored
 
     def _value(self, stored: Any, read: Any, shape: Shape, place: str) -> Any:
@@ -85,7 +83,7 @@ class Conversion:
         if shape.models and not shape.allows(object):
             kind = self._values.model_of(read, shape)
             if not shape.entries.options or all(one.stored in read for one in fields_in(kind)):  # else it is a dict
-                new = self._fields(stored, read, kind, self._mapping.fields_of(kind))
+                new = self._fields(stored, read, kind, fields_in(kind))
                 return {name: new[name] for name in read} if new.keys() == read.keys() else new
         if stored.keys() != read.keys() and len(respelled := with_read_keys(shape, stored)) == len(stored):
             stored = respelled

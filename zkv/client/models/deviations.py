@@ -13,7 +13,7 @@ from bson import Binary, Decimal128, Int64, ObjectId
 from zkv.client.models.building import build
 from zkv.client.models.dict_keys import changed_keys
 from zkv.client.models.form_checks import stored_types
-from zkv.client.models.kinds import conditions, has_one_of, reads_any_value
+from zkv.client.models.kinds import conditions, reads_any_value
 from zkv.client.models.libraries import SAMPLES, schema_of
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import (
@@ -150,7 +150,7 @@ def _follow(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, list[_Ste
         has_arrays = has_arrays or bool(shape.items.options)
         has_nulls = has_nulls or has_arrays or shape.allows_none or len(shape.models) != 1
         kinds = [*shape.models, *shape.items.models]
-        fields = [(kind, one) for kind in kinds for one in mapping.fields_of(kind) if one.stored == name]
+        fields = [(kind, one) for kind in kinds for one in fields_in(kind) if one.stored == name]
         found = [_Step(kind, one, rest[at + 1 :]) for kind, one in fields]
         steps += found
         inner = [one.field.shape for one in found] or [shape.entries, shape.items]
@@ -213,11 +213,9 @@ def _has_unreachable_models(shape: Shape, steps: Sequence[_Step]) -> bool:
 def _of_missing_field(base: Deviation, steps: Sequence[_Step], values: Values) -> Iterator[Deviation]:
     found = [_default_values(step, steps, values) for step in steps]
     if None in found:
-        yield base._replace(cause=Cause.NAME)
+        yield base._replace(cause=Cause.COMPUTED)
     if defaults := tuple(value for some in found for value in some or ()):
         yield base._replace(cause=Cause.DEFAULT, values=defaults)
-    if names := tuple(name for step in steps for name in step.field.other_names):
-        yield base._replace(cause=Cause.NAME, values=names)
 
 
 def _default_values(step: _Step, steps: Sequence[_Step], values: Values) -> list[Any] | None:
@@ -298,12 +296,10 @@ def _tests(mapping: ModelMapping[Any], deviation: Deviation) -> Iterator[Documen
         for one in _indexed_shapes(shape):
             yield from _nested_tests(mapping, path, one, steps)
     else:
-        names = cause is Cause.NAME and bool(deviation.values)
         for step in steps:
             defaults = _default_values(step, steps, Values(mapping.times))
-            is_cause = defaults if cause is Cause.DEFAULT else defaults is None
-            if step.field.other_names if names else is_cause:
-                yield _missing(step, path.split(".")[: -1 - len(step.rest)], "", has_other_name=names)
+            if defaults if cause is Cause.DEFAULT else defaults is None:
+                yield _missing(step, path.split(".")[: -1 - len(step.rest)], "")
 
 
 def _validator_tests(mapping: ModelMapping[Any], names: list[str], steps: Sequence[_Step]) -> Iterator[Document]:
@@ -319,7 +315,7 @@ def _validator_tests(mapping: ModelMapping[Any], names: list[str], steps: Sequen
     for step in steps:
         is_supplied = is_supplied or converts_objects(step.kind)
         if is_supplied:
-            yield _missing(step._replace(kind=None), names[: -1 - len(step.rest)], "", has_other_name=False)
+            yield _missing(step._replace(kind=None), names[: -1 - len(step.rest)], "")
         is_supplied = is_supplied or step.field.converts
 
 
@@ -337,7 +333,7 @@ def _nested_tests(mapping: ModelMapping[Any], path: str, shape: Shape, steps: Se
         yield _has_other_names(mapping, path, shape)
     for name in dict.fromkeys(field.stored for kind in shape.models for field in fields_in(kind)):
         for inner in deviations(mapping, f"{path}.{name}"):
-            if inner.cause not in (Cause.DEFAULT, Cause.NAME):
+            if inner.cause not in (Cause.DEFAULT, Cause.COMPUTED):
                 yield from _tests(mapping, inner)
 
 
@@ -373,18 +369,16 @@ def _has_other_names(mapping: ModelMapping[Any], path: str, shape: Shape) -> Doc
     return _has_object(mapping, path, {"$and": differences})
 
 
-def _missing(step: _Step, parents: Sequence[str], prefix: str, *, has_other_name: bool) -> Document:
+def _missing(step: _Step, parents: Sequence[str], prefix: str) -> Document:
     """Build the filter for an object at the path `parents` that lacks the field. Each parent can be an array."""
     if parents:
         parent = prefix + parents[0]
-        in_item = _missing(step, parents[1:], "", has_other_name=has_other_name)
-        in_object = _missing(step, parents[1:], f"{parent}.", has_other_name=has_other_name)
+        in_item = _missing(step, parents[1:], "")
+        in_object = _missing(step, parents[1:], f"{parent}.")
         return {"$or": [{parent: {"$elemMatch": in_item}}, in_object]}
     tests: list[Document] = [{prefix + step.field.stored: {"$exists": False}}]
     if prefix:
         tests.append({prefix[:-1]: {"$type": "object"}})
-    if has_other_name:
-        tests.append(has_one_of(step.field.other_names, prefix))
     if step.kind is None:  # a validator can supply its required fields too
         return {"$and": tests}
     others = [one for one in fields_in(step.kind) if one.name != "id"]  # at the top, that has another stored name

@@ -1,7 +1,7 @@
 """Shows stored documents to the filters, sorts and updates of a typed collection as its model reads them.
 
 Nearly all documents are in the model's form, and pass unchanged. Any other is read into a model, whose values then
-stand for the stored ones. A document that is no valid model, or is of another kind, matches as it is stored.
+stand for the stored ones. A document that is no valid model matches as it is stored.
 """
 
 import logging
@@ -17,10 +17,9 @@ from bson import Binary, Decimal128, Int64, ObjectId
 from zkv.client.models.conversion import Conversion
 from zkv.client.models.deviations import TextField, deviations, selector, text_field, values_of_factories
 from zkv.client.models.form_checks import FieldChecks
-from zkv.client.models.kinds import is_same_kind, rival_of, shared_names
+from zkv.client.models.kinds import has_other_literal
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.renames import Renames, new_names, of_writes, renames_in
-from zkv.client.models.shapes import Field, Refused, Shape, converts_objects, has_hooks
+from zkv.client.models.shapes import Field, Refused, converts_objects, has_hooks
 from zkv.client.models.spellings import IN_ANY_DOCUMENT, may_begin, parse_text, with_parsed
 from zkv.client.models.stored_tests import (
     LOGICAL,
@@ -33,7 +32,7 @@ from zkv.client.models.stored_tests import (
     with_stored,
     without_tests_for_none,
 )
-from zkv.client.models.undeclared import MOVED, RESIZED, SAVED, Merge
+from zkv.client.models.undeclared import MOVED, OTHER_KIND, RESIZED, SAVED, Merge
 from zkv.client.models.values import ShownValues, Values
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
@@ -42,7 +41,7 @@ from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths, filter_paths
 from zkv.documents.store.catalogue.forms import Cause, Deviation, WantedGuard
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
-from zkv.documents.store.layout.collection import Collection, Rename, TextReader
+from zkv.documents.store.layout.collection import Collection, TextReader
 from zkv.documents.updates.update import Targets, Update
 from zkv.documents.values.order import NUMBER
 from zkv.errors import CodecError
@@ -66,15 +65,12 @@ def _of_model(compute: "Callable[[ModelForm[Any]], T]") -> "cached_property[T]":
 
 
 class ModelForm(Generic[M]):
-    """The `Form` of a model. `others` lists the forms of the other models that the app declares for its collection."""
+    """The `Form` of a model."""
 
-    def __init__(self, mapping: ModelMapping[M], others: "Callable[[], Sequence[ModelForm[Any]]]" = tuple) -> None:
+    def __init__(self, mapping: ModelMapping[M]) -> None:
         self.mapping = mapping
-        self._others = others
         self._original: ModelForm[M] | None = None
         self._is_steady: dict[object, bool] = {}  # by default factory
-        self._shared: dict[ModelForm[Any], frozenset[str]] = {}
-        self.shape = Shape(mapping.model)
         self.deviations: Callable[[str], Sequence[Deviation]] = lru_cache(_CACHED)(partial(deviations, mapping))
         self.lens: Callable[[Paths, bool], ModelLens] = lru_cache(_CACHED)(partial(ModelLens, self))
         self.text_field: Callable[[str], TextField | None] = lru_cache(_CACHED)(partial(text_field, mapping))
@@ -87,7 +83,6 @@ class ModelForm(Generic[M]):
         """Return a form that shares what follows from the model, and has learned nothing about a collection."""
         form = copy(self)
         form._original, form.postponed, form.unbuildable, form.guarded = self, {}, set(), None
-        vars(form).pop("renames", None)
         return form
 
     def selector(self, deviation: Deviation) -> bytes:
@@ -98,43 +93,6 @@ class ModelForm(Generic[M]):
         """Log that a query has run without a guard index."""
         advice = "run `zkv migrate` to build it"
         _log.warning("a query of %s is slower, because it lacks a hidden index; %s", self.mapping.collection, advice)
-
-    @property
-    def fields(self) -> Sequence[Field]:
-        """The top-level fields."""
-        return self.mapping.fields
-
-    def differing(self, document: Document) -> Sequence[Field]:
-        """List the fields that the document lacks, or has in another form."""
-        return self.lens(None, False).failing(document)
-
-    def reads(self, document: Document) -> bool:
-        """Whether the document is a valid model."""
-        meter = CURRENT.get()
-        meter.has_asked_model = meter.has_model_values = True
-        try:
-            self.mapping.read(document)
-        except CodecError:
-            return False
-        return True
-
-    def owner_of(self, document: Document) -> "ModelForm[Any] | None":
-        """Return the declared model of another kind to which the document belongs, or None."""
-        own, rivals = self._kinds
-        return rival_of(document, own, rivals) if rivals else None
-
-    def shared_with(self, owner: "ModelForm[Any]") -> frozenset[str]:
-        """Return the names of the fields that this model reads as that one does."""
-        if owner not in self._shared:
-            self._shared[owner] = shared_names(self.fields, owner.fields)
-        return self._shared[owner]
-
-    @_of_model
-    def _kinds(self) -> "tuple[list[ModelForm[Any]], list[ModelForm[Any]]]":
-        """The declared models of this kind, and those of other kinds."""
-        others = self._others()
-        rivals = [one for one in others if not is_same_kind(self.fields, one.fields)]
-        return [self, *(one for one in others if one not in rivals)], rivals
 
     def is_steady(self, field: Field) -> bool | None:
         """Whether two calls of a field's default factory agree. Returns None if it fails.
@@ -188,7 +146,7 @@ class ModelForm(Generic[M]):
 
     def other_ids(self, id: Any) -> Sequence[str]:
         """Return the usual texts that the model reads as this `_id`."""
-        if not self.reads_text_ids or self._kinds[1]:  # only a search tests the kind of a document
+        if not self.reads_text_ids:
             return ()
         if type(id) is Binary:
             text = id.hex()
@@ -213,7 +171,6 @@ class ModelForm(Generic[M]):
         lens = self.lens(frozenset(paths), True)
         if lens.passes((document,)):
             return document
-        readers = readers if self.owner_of(document) is None else ()
         with suppress(DocumentError):  # a value that cannot be stored equals no stored one
             document = lens.shown(document)
         for path in sorted({one.path for one in readers}.intersection(paths)):
@@ -230,7 +187,7 @@ class ModelForm(Generic[M]):
             stored = Values(times).store_fields(model, fields, name)
         except Refused:
             stored = ShownValues(times).store_fields(model, fields, name)
-            if any(one.stored not in stored and not document.keys().isdisjoint(one.names) for one in fields):
+            if any(one.stored not in stored and one.stored in document for one in fields):
                 raise
         return decode(encode(stored))
 
@@ -248,20 +205,9 @@ class ModelForm(Generic[M]):
     def merged(self, stored: Document, shown: Document, new: Document, written: Any) -> Document:
         """Return the document to store after a write has made `new` of `shown`. Raises Refused."""
         mapping = self.mapping
-        renames = Renames(() if self.renames <= self.own_renames else tuple(self.renames))
-        merge = Merge(mapping.values(of_read=True), renames, mapping.names_of_others, is_update=written is not SAVED)
+        merge = Merge(mapping.values(of_read=True))
         merged = merge.fields((stored, shown, new), mapping.model, mapping.fields, written, mapping.load)
         return {"_id": None} | merged | {"_id": stored["_id"]}
-
-    @_of_model
-    def own_renames(self) -> set[Rename]:
-        """The records of the fields that this model has renamed."""
-        return renames_in(self.mapping.model, self.mapping.fields, self.mapping.fields_of)
-
-    @cached_property
-    def renames(self) -> set[Rename]:
-        """The `own_renames` that writes store, and those that writes have found in the collection."""
-        return of_writes(self.own_renames)
 
     @_of_model
     def names(self) -> frozenset[str]:
@@ -301,19 +247,11 @@ class ModelLens(FieldChecks):
         mapping, self._form = form.mapping, form
         parts = [[name] for name in form.names] if paths is None else [path.split(".") for path in paths]
         super().__init__(mapping.values(), mapping.model, mapping.fields, parts, null_may_lack=null_may_lack)
-        self.other_names = {name for field, _ in self.checks for name in field.other_names}
-        constants = [
-            one for one, _ in self.checks if one.is_constant and not (one.has_derived_default or one.other_names)
-        ]
+        constants = [one for one, _ in self.checks if one.is_constant and not one.has_derived_default]
         self._constants = frozenset(() if has_hooks(mapping.model) else [one.stored for one in constants])
 
     def shown(self, document: Any) -> Any:
-        """Return `as_read` of a document. One of another kind changes only in the fields that its own model shares."""
-        owner = self._form.owner_of(document)
-        return self.as_read(document, None if owner is None else self._form.shared_with(owner))
-
-    def as_read(self, document: Any, only: Container[str] | None = None) -> Any:
-        """Return the document with the values that the model reads at the paths, or `only` in these fields.
+        """Return the document with the values that the model reads at the paths.
 
         A field stays missing if its factory gives another value at each call.
         """
@@ -321,7 +259,7 @@ class ModelLens(FieldChecks):
             return document
         meter = CURRENT.get()
         meter.has_asked_model = True
-        fields = [one for one in failing if (only is None or one.stored in only) and not self._varies(one, document)]
+        fields = [one for one in failing if not self._varies(one, document)]
         read = self._read(document, fields) if fields else None
         if read is None or any(one.stored in document or one.stored not in self._constants for one in failing):
             meter.has_model_values = True
@@ -333,7 +271,9 @@ class ModelLens(FieldChecks):
         A factory such as `date.today` looks steady, and a backfill must find its field. So the test finds each date.
         It also finds any other value but an empty container, if the field cannot be None and the test can mean no more.
         """
-        found = [one for one in self._form.fields if one.stored in names and self._is_from_factory(one, document)]
+        found = [
+            one for one in self._form.mapping.fields if one.stored in names and self._is_from_factory(one, document)
+        ]
         return frozenset(
             one.stored
             for one in found
@@ -354,14 +294,14 @@ class ModelLens(FieldChecks):
 
     def both_versions(self, document: Mapping[str, Any], shown: Document) -> Document:
         """Return what a filter from `split` tests."""
-        return both_versions(self._form.mapping.values(of_read=True), document, shown, self._form.shape)
+        return both_versions(self._form.mapping.values(of_read=True), document, shown, self._form.mapping.shape)
 
     def _varies(self, field: Field, document: Document) -> bool:
         """Whether a factory supplies the field, and gives another value at each read."""
         return self._is_from_factory(field, document) and not self._form.is_steady(field)
 
     def _is_from_factory(self, field: Field, document: Document) -> bool:
-        if not field.has_factory or not document.keys().isdisjoint(field.names):
+        if not field.has_factory or field.stored in document:
             return False
         if self._form.reads_undeclared:
             with suppress(CodecError):
@@ -447,13 +387,15 @@ class _FormUpdate(NamedTuple):
     ) -> Document:
         if is_insert:  # `$inc` by 1 inserts a count of 1, whatever its default is
             return self.usual.apply(document, environment, is_insert=True)
-        if self._is_usual(document) or self._works_on_stored(document):
-            return self.usual.apply(document, environment, position=position)
+        mapping = self.form.mapping
         try:
-            needs_all = self.is_replacement and self._has_new_name(document)  # to see which fields a save changes
-            shown = (self.form.lens(None, False) if needs_all else self.lens).shown_to_write(document)
+            if self.is_replacement and has_other_literal(document, mapping.fields, mapping.values().load):
+                raise Refused(f"it is no {mapping.model.__name__}, because a `Literal` has another value", OTHER_KIND)
+            if self._is_usual(document):
+                return self.usual.apply(document, environment, position=position)
+            shown = self.lens.shown_to_write(document)
             for path in stored_paths(self.spec, self.array_filters):
-                shown = with_stored(self.form.mapping.values(of_read=True), document, shown, self.form.shape, path)
+                shown = with_stored(mapping.values(of_read=True), document, shown, mapping.shape, path)
             operators = self._operators(shown)
             for _, path in operators:
                 _keep_missing(document, shown, path)
@@ -471,24 +413,7 @@ class _FormUpdate(NamedTuple):
     def _is_usual(self, document: Document) -> bool:
         if (self.is_replacement or self.form.reads_undeclared) and not self.form.names.issuperset(document):
             return False
-        if not self.lens.other_names.isdisjoint(document):
-            return False
-        if self.form.renames and self._has_new_name(document):
-            return False
         return self.lens.passes((document,))
-
-    def _works_on_stored(self, document: Document) -> bool:
-        """Whether the document is of another kind, and the write concerns more than the fields that both share."""
-        if (owner := self.form.owner_of(document)) is None:
-            return False
-        return self.is_replacement or not self.form.shared_with(owner).issuperset(
-            one.stored for one, _ in self.lens.checks
-        )
-
-    def _has_new_name(self, document: Document) -> bool:
-        """Whether the document has, at any depth, a name to which another model has renamed a field."""
-        form = self.form
-        return not form.renames <= form.own_renames and has_any(document, new_names(tuple(form.renames)))
 
     def _operators(self, shown: Document) -> list[tuple[str, list[str]]]:
         """List each operator with a path that it writes. A `$rename` writes two, or none if its source is missing."""

@@ -111,7 +111,7 @@ class FormCheck:
                 return False
             return self._entries.passes(list(chain.from_iterable(map(dict.values, stored))))
         for kind, alike in self._by_model(stored):
-            fields = self._values.fields_of(kind)
+            fields = fields_in(kind)
             if kind not in self._objects:
                 paths = [self._path] if self._path else [[one.stored] for one in fields]
                 self._objects[kind] = FieldChecks(self._values, kind, fields, paths, is_complete=is_model(kind))
@@ -155,7 +155,7 @@ class FieldChecks:
         for field in fields:
             is_plain = null_may_lack and field.is_constant and not field.has_derived_default
             is_null = is_plain and field.default is not None and field.default() is None
-            may_lack = (is_null or field.is_required) and not field.other_names and not (is_complete or has_hooks(kind))
+            may_lack = (is_null or field.is_required) and not (is_complete or has_hooks(kind))
             rests = [path[1:] for path in paths if path[0] == field.stored]
             self.checks += [(field, FormCheck(values, field.shape, rest, may_lack=may_lack)) for rest in rests]
 

@@ -6,7 +6,6 @@ objects of a model have, and the values that need nothing are not visited.
 """
 
 import dataclasses
-import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
@@ -19,26 +18,20 @@ from bson import Binary, Decimal128, Int64
 from bson.binary import UUID_SUBTYPE
 
 from zkv.client.models.building import build
-from zkv.client.models.old_names import held_names, require_unchanged_copies
-from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_pydantic
+from zkv.client.models.shapes import ANY, Refused, Shape, fields_in, is_pydantic
 from zkv.documents.values.decimals import as_decimal
 from zkv.documents.values.order import sort_key
 
 Convert: TypeAlias = Callable[[Any], Any] | None  # None: the value is taken as it is stored
-_log: Final = logging.getLogger("zkv.models")
 _PLANS_MAX: Final = 1_024  # of one model; optional and extra fields can make any number
 _MIDNIGHT: Final = time()
 
 
 class Loader:
-    """Loads the values of all collections with equal options.
+    """Loads the values of all collections with equal options. `store` gives the BSON value of an enum or a literal."""
 
-    `fields_of` lists the fields of a model, and `store` gives the BSON value of an enum or a literal.
-    """
-
-    def __init__(self, is_naive: bool, fields_of: Callable[[Any], list[Field]], store: Callable[[Any], Any]) -> None:
+    def __init__(self, is_naive: bool, store: Callable[[Any], Any]) -> None:
         self._is_naive, self._store = is_naive, store
-        self.fields_of = fields_of
         self.of_model: Callable[[Any], ObjectLoader] = lru_cache(1_024)(partial(ObjectLoader, self))
         self.of_documents: Callable[[Any, str], ObjectLoader] = lru_cache(1_024)(partial(ObjectLoader, self))
 
@@ -108,7 +101,6 @@ class _Plan(NamedTuple):
     names: list[str | None] | None  # in the input; None if they are the stored ones
     steps: list[tuple[str, Callable[[Any], Any]]]
     leaves_out: bool
-    has_old_names: bool
 
 
 class ObjectLoader:
@@ -119,18 +111,18 @@ class ObjectLoader:
 
     def __init__(self, loader: Loader, kind: Any, id_name: str | None = None) -> None:
         self._name, self._id_name = kind.__name__, id_name
-        self._fields = {one.stored: one for one in loader.fields_of(kind)}
+        self._fields = {one.stored: one for one in fields_in(kind)}
         self._converters = {name: _ByClass(loader, one.shape) for name, one in self._fields.items()}
         self._of_unknown = _ByClass(loader, ANY)
-        self._renamed = [one for one in self._fields.values() if one.other_names and one.stored != "_id"]
+        self._own_names = {
+            old: one.stored for one in fields_in(kind) if one.stored != id_name for old in one.other_names
+        }
         self._plans: dict[tuple[Any, ...], _Plan] = {}
 
-    def load(self, stored: Any, has_own_names: bool = False) -> dict[Any, Any]:
+    def load(self, stored: Any) -> dict[Any, Any]:
         """Return the input for the model. Raises Refused."""
         key = (*stored, *map(type, stored.values()))
-        names, steps, leaves_out, has_old_names = self._plans.get(key) or self._plan(key, stored)
-        if has_old_names and not has_own_names:
-            return self.load(self._with_own_names(stored), True)
+        names, steps, leaves_out = self._plans.get(key) or self._plan(key, stored)
         loaded = dict(stored) if names is None else dict(zip(names, stored.values(), strict=True))
         for name, convert in steps:
             loaded[name] = convert(loaded[name])
@@ -144,6 +136,9 @@ class ObjectLoader:
         return stored if convert is None else convert(stored)
 
     def _plan(self, key: tuple[Any, ...], stored: Mapping[str, Any]) -> _Plan:
+        for old in sorted(self._own_names.keys() & stored.keys()):
+            what = f"it has `{old}`, but {self._name} stores that field as `{self._own_names[old]}`"
+            raise Refused(what, "stop the programs that write that name, and run `zkv migrate --old-release-stopped`")
         own: dict[str, str | None] = {name: name for name in stored}  # the field's stored name, for each stored one
         if self._id_name is not None and "_id" in own:
             own = {name: None if name == self._id_name else name for name in stored} | {"_id": self._id_name or None}
@@ -154,24 +149,10 @@ class ObjectLoader:
             names.append(field.argument if field else None if name in arguments else own[name])
             convert = (self._converters[field.stored] if field else self._of_unknown)[type(value)]
             steps += [(names[-1], convert)] if convert and names[-1] is not None else []
-        has_old_names = bool(self._renamed) and not all(one is None or one in self._fields for one in own.values())
         if len(self._plans) >= _PLANS_MAX:
             self._plans.clear()
-        plan = self._plans[key] = _Plan(None if names == [*stored] else names, steps, None in names, has_old_names)
+        plan = self._plans[key] = _Plan(None if names == [*stored] else names, steps, None in names)
         return plan
-
-    def _with_own_names(self, stored: dict[str, Any]) -> dict[str, Any]:
-        """Give each field its own name, and remove its copies. Raises Refused."""
-        renamed = stored
-        for field in self._renamed:
-            is_id = field.stored == self._id_name and "_id" in stored
-            if held := held_names(stored | {field.stored: stored["_id"]} if is_id else stored, field):
-                require_unchanged_copies(stored, field)
-                renamed = {name: one for name, one in renamed.items() if name not in held}
-                renamed |= {} if is_id else {field.stored: stored[held[0]]}
-                for name in renamed.keys() & field.other_names:
-                    _warn_of_two_names(self._name, held[0], name)
-        return renamed
 
 
 class _ByClass(dict[type, Convert]):
@@ -218,9 +199,3 @@ def _as_date(otherwise: Convert, stored: datetime) -> Any:
 
 def _as_uuid(stored: Binary) -> Any:
     return UUID(int=int.from_bytes(stored)) if stored.subtype == UUID_SUBTYPE else stored
-
-
-@lru_cache(256)
-def _warn_of_two_names(model: str, used: str, other: str) -> None:
-    advice = "`zkv migrate --check` lists the documents in which they differ"
-    _log.warning("%s reads `%s` and ignores `%s`, which can have different values; %s", model, used, other, advice)

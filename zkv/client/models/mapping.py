@@ -1,15 +1,14 @@
 """Converts between models and documents, and refuses each write that a read would not return as it was given."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cache, cached_property
+from functools import cached_property
 from typing import Any, Final, Generic, TypeVar, get_args
 from uuid import UUID, uuid4
 
 from bson import Binary, ObjectId
 
 from zkv.client.models.building import builder, by_either_library
-from zkv.client.models.kinds import stored_by_others
 from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_root_model
 from zkv.client.models.undeclared import declared_fields
 from zkv.client.models.values import StoredSet, Times, Values
@@ -33,13 +32,9 @@ _MISSING: Final = object()
 
 
 class ModelMapping(Generic[M]):
-    """The documents of one model.
+    """The documents of one model. `collection` is the full name of their collection, for errors."""
 
-    - `collection` is the full name of their collection, for errors.
-    - `others` has the other models that the app declares for it.
-    """
-
-    def __init__(self, model: type[M], times: Times, collection: str, others: Sequence[Any] = ()) -> None:
+    def __init__(self, model: type[M], times: Times, collection: str) -> None:
         if not is_model(model) or is_root_model(model):
             raise InvalidRequest(
                 f"a model must be a pydantic model with fields, a dataclass or a Struct, not {model!r}"
@@ -51,33 +46,12 @@ class ModelMapping(Generic[M]):
         self.read_times: Times = "utc" if times == "exact" else times  # a time that was read from text has any zone
         self.shape = Shape(model)
         self.paths: dict[str, tuple[str, Shape]] = {}  # the cache of `Translation.path`
-        self.fields_of: Callable[[Any], list[Field]] = cache(self._fields_of) if others else fields_in
         self.collection = collection
-        self._others = others
-
-    @cached_property
-    def others(self) -> list[Any]:
-        """The other declared models. One that zkv cannot use has stored nothing."""
-        found = []
-        for other in self._others:
-            with suppress(Refused, NameError):
-                stored_by_others(self.model, [other])
-                found.append(other)
-        return found
-
-    @cached_property
-    def names_of_others(self) -> dict[Any, set[str]]:
-        """For this model and its nested ones, the names that other declared models store in the same objects."""
-        return stored_by_others(self.model, self.others)
-
-    def _fields_of(self, kind: Any) -> list[Field]:
-        """A name that another declared model stores is no old name."""
-        fields, taken = fields_in(kind), self.names_of_others.get(kind, ())
-        return [one._replace(other_names=tuple(old for old in one.other_names if old not in taken)) for one in fields]
+        self.fields_of = fields_in
 
     def values(self, *, of_read: bool = False) -> Values:
         """Return a converter for one operation. `of_read`: it gets the values that a read has returned."""
-        return Values(self.read_times if of_read else self.times, self.fields_of)
+        return Values(self.read_times if of_read else self.times)
 
     @cached_property
     def id(self) -> Field | None:
@@ -89,11 +63,11 @@ class ModelMapping(Generic[M]):
     @cached_property
     def fields(self) -> list[Field]:
         """The fields of the model with their names in a document, where the id is `_id`."""
-        fields, id = self.fields_of(self.model), self.id and self.id.name
+        fields, id = fields_in(self.model), self.id and self.id.name
         return [one._replace(stored="_id", other_names=()) if one.name == id else one for one in fields]
 
     def declared(self, document: Document) -> Document:
-        """Return a document without what the model does not declare, and with each field under its own name."""
+        """Return a document without what the model does not declare."""
         return {"_id": document["_id"]} | declared_fields(self.values(), document, self.shape, self.fields)
 
     @property

@@ -9,7 +9,6 @@ from bson.binary import STANDARD
 from bson.codec_options import CodecOptions, DatetimeConversion
 
 from zkv.client.documents.blocking import Scope, TakesMigrations
-from zkv.client.documents.declared_models import CollectionModels, DeclaredModel
 from zkv.client.models.form import ModelForm
 from zkv.client.models.index_upkeep import IndexUpkeep
 from zkv.client.models.indexes import DeclaredIndexes, Indexes
@@ -56,11 +55,6 @@ _AS_SENT: Final = PythonTypes(CodecOptions(datetime_conversion=DatetimeConversio
 class Declaration(Generic[M]):
     """What a program has declared about a collection. Its handles in all transactions share it."""
 
-    mapping: ModelMapping[M]
-    form: ModelForm[M]
-    duplicates: TextDuplicates
-    in_database: "Callable[[str], Declaration[M]]"  # returns it for the collection of a tenant's database
-
     def __init__(
         self,
         scope: Scope[Any],
@@ -75,31 +69,14 @@ class Declaration(Generic[M]):
             what = "a typed collection takes no codec_options, because its model decides the types"
             raise InvalidRequest(what, advice="leave them out")
         self.namespace = namespace
-        self._others: list[DeclaredModel] = []
-        self._use(ModelMapping(model, times, str(namespace)))
+        self.mapping = ModelMapping(model, times, str(namespace))
+        self.form = ModelForm(self.mapping)
+        self.duplicates = TextDuplicates(self.form)
+        self.in_database = lru_cache(TENANTS_KEPT)(self._copy_for)  # returns it for the database of a tenant
         self.indexes = DeclaredIndexes(self.mapping, indexes)
         self.raw_types = PythonTypes(CodecOptions(uuid_representation=STANDARD, tz_aware=times != "naive"))
-        self._models = CollectionModels() if scope.models is None else scope.models.of(namespace, per_tenant=per_tenant)
-        self.declare_beside(self)
         if scope.buffer is not None:
             scope.client_store().take_postponed(namespace, self.form)
-
-    def declare_beside(self, other: "Declaration[Any]") -> None:
-        """Count the model of the other declaration among those of this collection."""
-        self._models.add(DeclaredModel(other.mapping.model, other.mapping.times), self)
-
-    def learn(self, declared: tuple[DeclaredModel, ...]) -> None:
-        """Take note of all models of the collection."""
-        own = self.mapping
-        if (others := [one for one in declared if one.model is not own.model]) != self._others:
-            self._others = others
-            models = [one.model for one in others]
-            self._use(ModelMapping(own.model, own.times, own.collection, models))
-
-    def _use(self, mapping: ModelMapping[M]) -> None:
-        form = ModelForm(mapping, partial(_other_forms, mapping, self._others))
-        self.mapping, self.form, self.duplicates = mapping, form, TextDuplicates(form)
-        self.in_database = lru_cache(TENANTS_KEPT)(self._copy_for)
 
     def _copy_for(self, database: str) -> "Declaration[M]":
         own = copy(self)
@@ -107,15 +84,6 @@ class Declaration(Generic[M]):
         own.form = own.form.for_tenant()
         own.duplicates = TextDuplicates(own.form)
         return own
-
-
-def _other_forms(own: ModelMapping[Any], declared: Sequence[DeclaredModel]) -> list[ModelForm[Any]]:
-    forms = []
-    for model, times in declared:
-        if model in own.others:
-            others = [own.model, *(one for one in own.others if one is not model)]
-            forms.append(ModelForm(ModelMapping(model, times, own.collection, others)))
-    return forms
 
 
 def require_no_options(indexes: Indexes, times: Times) -> None:
@@ -185,7 +153,7 @@ class ModelMethods(Generic[M]):
     ) -> Steps[UpdateResult]:
         """Replace the first document that matches; it keeps its id, and the fields that the model does not declare.
 
-        `upsert`: insert one if none matches. DocumentError 121: the new place of such a field in a list is unclear.
+        `upsert`: insert one if none matches. DocumentError 121: the write could lose or misplace such a field.
         """
         query, stored = self._filter(filter), self._mapping.document(replacement)
         if not upsert or "_id" in (*stored, *equalities(query)) or not self._mapping.has_own_ids:

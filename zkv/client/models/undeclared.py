@@ -1,20 +1,21 @@
-"""Keeps what a model does not declare when it writes a document: the fields and names of other releases.
+"""Keeps what a model does not declare when it writes a document: the fields of other programs.
 
 A write has three versions of a value: the `stored` one, the one that was `shown` to the write in the model's form, and
 the `new` one that the write has made of that. All are BSON.
+
+A saved object keeps its undeclared fields if it is certainly the stored one: it is the document, is unchanged, or has
+the same id. If it is certainly another one, they go with the old object. In all other cases the write is refused.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import Any, Final
 
 from zkv.client.models.alignment import aligned
 from zkv.client.models.building import build
 from zkv.client.models.dict_keys import with_read_keys
-from zkv.client.models.kinds import lacks_marks
-from zkv.client.models.old_names import held_names, with_field, without_copies
-from zkv.client.models.renames import Renames, require_noticed
+from zkv.client.models.kinds import has_other_literal, lacks_required
 from zkv.client.models.shapes import Field, Refused, Shape, converts_objects, extra_of, fields_in
 from zkv.client.models.values import Values
 from zkv.documents.store.layout.bson_codec import Document
@@ -24,50 +25,33 @@ from zkv.documents.values import MISSING, sort_key
 SAVED: Final = "saved"  # it has replaced the value
 RESIZED: Final = "resized"  # it has added or removed items, and changed none
 MOVED: Final = "moved"  # it has put another stored value there, with the undeclared parts of that one
+OTHER_KIND: Final = "change single fields with `update_one`, or replace it whole through `raw`"
 
 
 def declared(values: Values, stored: Any, shape: Shape) -> Any:
-    """Return a value without the fields that no model of its shape declares, and with the others under their names."""
+    """Return a value without the fields that no model of its shape declares."""
     if isinstance(stored, list):
         return [declared(values, one, shape.item(at)) for at, one in enumerate(stored)]
     if not isinstance(stored, dict) or shape.allows(object):
         return stored
     if not shape.models:
         return {name: declared(values, one, shape.entries) for name, one in stored.items()}
-    return declared_fields(values, stored, shape, values.fields_of(values.model_of(stored, shape)))
+    return declared_fields(values, stored, shape, fields_in(values.model_of(stored, shape)))
 
 
 def declared_fields(values: Values, stored: Document, shape: Shape, fields: Sequence[Field]) -> Document:
     """Do what `declared` does, for an object with these fields."""
-    rest, found = dict(stored), {}
-    for field in fields:
-        if held := held_names(stored, field):
-            found[field.stored] = declared(values, stored[held[0]], field.shape)
-            for name in (*held, *{field.name}.intersection(field.other_names)):  # the Python name is never an extra
-                rest.pop(name, None)
+    found = {one.stored: declared(values, stored[one.stored], one.shape) for one in fields if one.stored in stored}
     of_union = {one.stored for kind in shape.models for one in fields_in(kind)} if shape.models[1:] else ()
+    rest = {name: one for name, one in stored.items() if name not in found}
     return found | {name: one for name, one in rest.items() if shape.entries.options or name in of_union}
 
 
 class Merge:
-    """Puts the undeclared parts of a stored value into the new one. Its methods raise Refused.
+    """Puts the undeclared parts of a stored value into the new one. Its methods raise Refused."""
 
-    - `names_of_others`: see `ModelMapping`.
-    - `is_update`: the caller has named what changes. So a list that it sets has new items where no old one matches.
-    """
-
-    def __init__(
-        self, values: Values, renames: Renames, names_of_others: Mapping[Any, set[str]], *, is_update: bool
-    ) -> None:
+    def __init__(self, values: Values) -> None:
         self._values = values
-        self._renames = renames
-        self._names_of_others = names_of_others
-        self._is_update = is_update
-
-    def _within(self, renames: Renames, name: str) -> "Merge":
-        if not renames.records:
-            return self
-        return Merge(self._values, renames.within(name), self._names_of_others, is_update=self._is_update)
 
     def fields(
         self,
@@ -76,34 +60,34 @@ class Merge:
         fields: Sequence[Field],
         written: Any,
         read: Callable[[Document], Any],
+        *,
+        is_same: bool = True,
     ) -> Document:
-        """Merge the stored, shown and new version of an object. `read` builds its model."""
+        """Merge the stored, shown and new version of an object. `read` builds its model.
+
+        `is_same` says that the new version is certainly the stored object, and not another one in its place.
+        """
         stored, shown, new = versions
-        if written is SAVED and lacks_marks(stored, fields, self._values.load, read):
-            return new
-        names = {name for field in fields for name in (field.stored, *held_names(stored, field))}
-        others = {name: one for name, one in stored.items() if name not in names}
-        if extra_of(kind) == "allow":  # `new` has the extras, but a Python name is never one
-            old_names = {name for one in fields for name in one.other_names if name in new or name == one.name}
-            others = {name: one for name, one in others.items() if name in old_names}
+        names = {field.stored for field in fields}
+        others = [name for name in stored if name not in names and (name != "_id" or name not in shown)]
+        if written is SAVED and others:
+            is_foreign = has_other_literal(stored, fields, self._values.load) or lacks_required(stored, fields, read)
+            if is_foreign or extra_of(kind) == "forbid":
+                raise Refused(f"the stored object is no {kind.__name__}, and would lose `{others[0]}`", OTHER_KIND)
+        if extra_of(kind) == "allow":  # `new` has the extras
+            others = []
         if converts_objects(kind):
-            others = {name: one for name, one in others.items() if not _undoes(read, stored, new, name, written)}
-        if written is SAVED and extra_of(kind) == "forbid":
-            others = {}
-        merged = {name: one for name, one in stored.items() if name in names or name in others}
-        renames = self._renames.of_object(stored, stored | new) if self._renames.records else self._renames
-        known = names.union(self._names_of_others.get(kind, ())) if renames.records else names
+            others = [name for name in others if not _undoes(read, stored, new, name, written)]
+        if written is SAVED and others and not is_same:
+            what = f"a changed {kind.__name__} has the undeclared field `{others[0]}`, which may be outdated"
+            raise Refused(what, "set its fields by their paths with `update_one`, give it a field `id`, or use `raw`")
+        merged = {name: one for name, one in stored.items() if name in names or name in others or name in new}
         for field in fields:
-            part = _part(written, field.stored)
-            if part is not None and renames.records and not _admits(renames, versions, field.stored, known, written):
-                continue
-            if part is not None and (field.stored in shown or field.stored in new):
-                old = next((stored[name] for name in field.names if name in stored), MISSING)
-                inner = self._within(renames, field.stored)
-                value = inner._value(old, shown.get(field.stored), new.get(field.stored, MISSING), field.shape, part)
-                merged = with_field(merged, field, value, keeps_copies=extra_of(kind) != "forbid")
-                if value is MISSING:  # another model would read a copy in place of the field
-                    merged = without_copies(merged, set(self._renames.old_names(field.stored)) - names)
+            name, part = field.stored, _part(written, field.stored)
+            if part is not None and name in new:
+                merged[name] = self._value(stored.get(name, MISSING), shown.get(name), new[name], field.shape, part)
+            elif part is not None and name in shown:
+                merged.pop(name, None)
         merged |= {name: one for name, one in new.items() if name not in names}
         return {name: merged[name] for name in new} if merged.keys() == new.keys() else merged
 
@@ -121,10 +105,12 @@ class Merge:
         kind = self._values.model_of(new, shape)
         may_be_dict = shape.entries.options and len(shape.options) > len(shape.models)
         is_free = may_be_dict and not {one.stored for one in fields_in(kind)} <= new.keys() & shown.keys()
-        has_other_id = written is SAVED and _id_of(stored) is not None and _id_of(shown) not in (None, _id_of(new))
+        has_other_id = written is SAVED and _has_id(stored, shown) and _id_of(shown) != _id_of(new)
         if kind is not self._values.model_of(shown, shape) or is_free or has_other_id:
             return new
-        return self.fields((stored, shown, new), kind, self._values.fields_of(kind), written, partial(self._read, kind))
+        is_same = _has_id(stored, shown) or shown == new or sort_key(shown) == sort_key(new)
+        read = partial(self._read, kind)
+        return self.fields((stored, shown, new), kind, fields_in(kind), written, read, is_same=is_same)
 
     def _aligned(self, stored: list[Any], shown: list[Any], shape: Shape) -> list[Any]:
         """Return the stored item of each shown one. Raises Refused if a wrong guess would matter."""
@@ -145,8 +131,7 @@ class Merge:
         merged = {}
         for name, one in new.items():
             old = name if name in shown else removed.pop(sort_key(one), name)
-            inner = self._within(self._renames, name)
-            merged[name] = inner._value(stored.get(old, MISSING), shown.get(old), one, shape, _part(written, name))
+            merged[name] = self._value(stored.get(old, MISSING), shown.get(old), one, shape, _part(written, name))
         return merged
 
     def _items(self, stored: list[Any], shown: list[Any], new: list[Any], shape: Shape, written: Any) -> list[Any]:
@@ -163,41 +148,28 @@ class Merge:
         pairs: dict[int, int] = {}
         old_left, new_left = dict(enumerate(shown)), dict(enumerate(new))
         unclear: list[int] = []
-        first_field = partial(self._first_field, shape)
         # The surest way to recognize an item comes first. An operator such as `$pop` keeps the other items' objects.
-        identities: list[Callable[[Any], Hashable]] = [id, sort_key, _id_of, first_field]
+        identities: list[Callable[[Any], Hashable]] = [id, sort_key, _id_of]
         for identity in identities:
             new_groups = _grouped(new_left, identity)
             for key, olds in _grouped(old_left, identity).items():
                 news = new_groups.get(key, [])
-                is_same_item = len(olds) == len(news) == 1 and (olds == news or self._is_update)
-                if identity is first_field and (not is_same_item or written is RESIZED):
-                    continue
                 is_guess = 0 < len(news) < len(olds) or (identity is _id_of and news and len(olds + news) > 2)
                 if is_guess and len({sort_key(stored[at]) for at in olds}) > 1:
                     unclear += olds
                 for at, old in zip(news, olds, strict=False):
                     pairs[at] = old
                     del new_left[at], old_left[old]
-        if written is SAVED and not self._is_update:  # each remaining item was removed, or changed into a new one
+        if written is SAVED:  # each remaining item was removed, or changed into a new one
             kinds = {self._kind(one, shape) for one in new_left.values()}
             unclear += [
-                at for at, one in old_left.items() if _id_of(stored[at]) is None and self._kind(one, shape) in kinds
+                at for at, one in old_left.items() if not _has_id(stored[at], one) and self._kind(one, shape) in kinds
             ]
         for at in unclear:
             if names := sorted(self._undeclared(stored[at], shown[at], shape)):
                 what = f"list item {at} has the undeclared field `{names[0]}`, but no clear match in the new list"
                 raise Refused(what, "change its items by `$pull`, `$push` or their paths, or give them a field `id`")
         return pairs
-
-    def _first_field(self, shape: Shape, item: Any) -> Hashable:
-        """The first field usually names an item without an id. Many items share a tag, an enum or a bool."""
-        if not shape.models or not isinstance(item, dict) or _id_of(item) is not None:
-            return None
-        for field in fields_in(self._values.model_of(item, shape)):
-            if not field.shape.choices and not isinstance(item.get(field.stored), bool | None):
-                return field.stored, sort_key(item[field.stored])
-        return None
 
     def _kind(self, value: Any, shape: Shape) -> Any:
         return self._values.model_of(value, shape) if shape.models and isinstance(value, dict) else type(value)
@@ -210,10 +182,9 @@ class Merge:
             items = aligned(self._values, stored, shown, shape).items
             parts = [(*pair, shape.items) for pair in zip(items, shown, strict=True)]
         elif isinstance(stored, dict) and isinstance(shown, dict):
-            fields = self._values.fields_of(self._values.model_of(shown, shape)) if shape.models else []
+            fields = fields_in(self._values.model_of(shown, shape)) if shape.models else []
             known = {name: (one, shape.entries) for name, one in shown.items()}
-            for field in fields:
-                known |= dict.fromkeys(held_names(stored, field), (shown.get(field.stored), field.shape))
+            known |= {one.stored: (shown.get(one.stored), one.shape) for one in fields}
             parts = [(one, *known[name]) for name, one in stored.items() if name in known]
             names = stored.keys() - known.keys()
         return names.union(*(self._undeclared(*part) for part in parts))
@@ -227,18 +198,6 @@ def _by_shown_keys(stored: Document, shown: Document, shape: Shape) -> Document:
     if len(read) < len(stored):
         raise Refused("a dict has two keys that the model reads as one", "remove one in a migration, or through `raw`")
     return read
-
-
-def _admits(renames: Renames, versions: Sequence[Document], name: str, own: set[str], written: Any) -> bool:
-    """Whether to write a field that another model may have renamed. Raises Refused if that would miss a change."""
-    stored, shown, new = versions
-    for hiding in renames.hiding(stored, name):
-        if hiding in own:
-            continue
-        if not isinstance(written, dict) and sort_key(shown.get(name)) == sort_key(new.get(name)):
-            return name in stored  # a saved default would look like a value of the old name
-        require_noticed(stored, name, hiding, new.get(name, MISSING))
-    return True
 
 
 def _part(written: Any, name: str) -> Any:
@@ -277,6 +236,11 @@ def _grouped(items: dict[int, Any], identity: Callable[[Any], Hashable]) -> dict
         if (key := identity(one)) is not None:
             groups[key].append(at)
     return groups
+
+
+def _has_id(stored: Any, shown: Any) -> bool:
+    """Whether an object stores an id, and its model declares that."""
+    return _id_of(stored) is not None and _id_of(shown) is not None
 
 
 def _id_of(item: Any) -> Hashable:

@@ -60,16 +60,12 @@ class _NoBsonType(Refused):
 class Values:
     """Converts the values of one operation.
 
-    `adjusted` has, by the `id` of a given datetime, the one that a read will return instead. `fields_of` lists the
-    fields of a model with the old names that count. With `respells`, a text such as an email address is stored as its
-    class spells it. The values of a model have that spelling already.
+    `adjusted` has, by the `id` of a given datetime, the one that a read will return instead. With `respells`, a text
+    such as an email address is stored as its class spells it. The values of a model have that spelling already.
     """
 
-    def __init__(
-        self, times: Times, fields_of: Callable[[Any], list[Field]] = fields_in, *, respells: bool = False
-    ) -> None:
+    def __init__(self, times: Times, _: object = None, *, respells: bool = False) -> None:
         self.times = times
-        self.fields_of = fields_of
         self.respells = respells
         self.adjusted: dict[int, Any] = {}
 
@@ -98,7 +94,7 @@ class Values:
     @property
     def loader(self) -> Loader:
         """What loads the values."""
-        return _loader(self.times, self.fields_of)
+        return _loader(self.times)
 
     def require_equal(self, given: Any, read: Any, place: str) -> None:
         """Raise Refused unless a value that was stored is read as it was given, apart from the adjusted times."""
@@ -165,9 +161,10 @@ class Values:
 
     def _store_entries(self, entries: Mapping[Any, Any], shape: Shape, place: str) -> dict[str, Any]:
         stored = {}
+        has_fields = shape.models and (not shape.entries.options or len(shape.options) == len(shape.models))
         for key, value in entries.items():
             name = text_of(key.value if isinstance(key, Enum) else key)
-            found = shape.field(name) if shape.models and not shape.entries.options else (name, shape.entries)
+            found = shape.field(name) if has_fields else (name, shape.entries)
             if found is None:
                 raise Refused(f"{place} has no field `{name}`", "correct the name")
             stored[found[0]] = self.store(value, found[1], f"{place}.{name}")
@@ -206,7 +203,7 @@ class WrittenValues(Values):
         is_ambiguous = len(shape.options) > 1 and isinstance(value, date | timedelta | Enum)
         if not (is_untyped or is_record or is_ambiguous) or is_root_model(type(value)):
             return super().store(value, shape, place)
-        values = Values(self.times, self.fields_of)
+        values = Values(self.times)
         stored = values.store(value, shape, place)
         decoded = decode(encode({"": stored}))[""]
         if is_record and shape.allows(type(value)):
@@ -233,8 +230,8 @@ class ShownValues(Values):
 
 
 @lru_cache(64)
-def _loader(times: Times, fields_of: Callable[[Any], list[Field]]) -> Loader:
-    return Loader(times == "naive", fields_of, lambda choice: Values(times).store(choice, ANY, "an enum"))
+def _loader(times: Times) -> Loader:
+    return Loader(times == "naive", lambda choice: Values(times).store(choice, ANY, "an enum"))
 
 
 def parsed(value: Any, shape: Shape, place: str, respells: bool) -> Any:

@@ -13,7 +13,7 @@ from bson.binary import UUID_SUBTYPE
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.collection import Index, Rename, TextReader
+from zkv.documents.store.layout.collection import Index, TextReader
 from zkv.documents.updates.update import Update
 from zkv.documents.values import encode_key, order
 
@@ -35,7 +35,7 @@ class Cause(Enum):
     """Why a stored value differs from the one that the caller sees, and what `Deviation.values` then has."""
 
     DEFAULT = 1  # the field is missing; the index values of its default
-    NAME = 2  # the field is missing; the other names that it can have
+    COMPUTED = 2  # the field is missing, and a factory or a validator gives its default
     TYPE = 3  # the ranks of the stored types, between which the field has no type of its own
     ROUNDING = 4  # a double stands for a decimal, or the reverse; the class that the caller sees
     NESTED = 5  # the value is an object, whose fields deviate, have another order, or are undeclared
@@ -102,26 +102,16 @@ class Lens(Protocol):
         """Return a whole document in that form, unless it is of another kind. Raises DocumentError."""
         ...
 
-    def as_read(self, document: Any) -> Any:
-        """Return a whole document of any kind in that form, as a sort sees it. Raises DocumentError."""
-        ...
-
 
 class Form(Protocol):
     """The form in which a caller sees the documents of one collection.
 
     `postponed` has the guard indexes that transactions or writes have lacked, which the caller builds later.
     `unbuildable` has those that it could not build. The keys of both are a collection's id and the index's name.
-    `renames` begins with those of its own model. A write runs only when they equal `Collection.renames`.
     """
 
     postponed: dict[tuple[bytes, str], WantedGuard]
     unbuildable: set[tuple[bytes, str]]
-
-    @property
-    def renames(self) -> set[Rename]:
-        """The records of the renamed fields that the caller knows of."""
-        ...
 
     @property
     def deviations(self) -> Callable[[str], Sequence[Deviation]]:

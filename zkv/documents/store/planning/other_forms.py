@@ -40,8 +40,8 @@ from zkv.documents.text.fields import TextFields
 from zkv.documents.text.search import search_of
 from zkv.documents.values import encode_key, order, sort_key
 
-_OF_MISSING: Final = (Cause.DEFAULT, Cause.NAME)
-_BY_FILTER: Final = (Cause.DEFAULT, Cause.NAME, Cause.NESTED)  # some filters exclude these
+_OF_MISSING: Final = (Cause.DEFAULT, Cause.COMPUTED)
+_BY_FILTER: Final = (Cause.DEFAULT, Cause.COMPUTED, Cause.NESTED)  # some filters exclude these
 _WITHOUT_RANGE: Final = (Cause.NESTED, Cause.VALIDATOR, Cause.KEY)
 _WITHOUT_OWN_RANGE: Final = (*_WITHOUT_RANGE, Cause.SPELLING)  # only a guard index shows these
 _AFTER: Final = b"\xff"  # more than any byte that follows an encoded value in a key
@@ -112,13 +112,12 @@ class Risks:
     def raw_test(self) -> RawTest | None:
         """Build a prefilter for a scan that also passes the deviating documents."""
         possible = [one for one in self._at_paths() if one.cause is not Cause.NESTED]
-        renamed = [one for one in possible if one.cause is Cause.NAME and one.values]
         binary = [one for one in possible if one.cause is Cause.TYPE and one.values == (order.BINARY,)]
         uuids = {one.path for one in possible if one.cause is Cause.NO_UUID}  # no prefilter tests these
         spec = {name: condition for name, condition in self._spec.items() if name not in uuids}
         converted = [one for one in possible if one.cause is Cause.VALIDATOR and one.values]
         respelled = [one for one in possible if one.cause is Cause.SPELLING]
-        others = [one for one in possible if one not in (*renamed, *binary, *converted, *respelled)]
+        others = [one for one in possible if one not in (*binary, *converted, *respelled)]
         test = raw_test(widened(self._form, spec, others), takes_bytes=bool(binary)) if spec else None
         if test is None:
             return None
@@ -126,10 +125,7 @@ class Risks:
             test = or_other_type(test, one.path, one.values)
         for one in respelled:
             test = or_matching_text(test, one.path, one.values)
-        names = [name.encode() + b"\0" for one in renamed for name in one.values]
-        if not names:
-            return test
-        return lambda content: test(content) or any(map(content.__contains__, names))
+        return test
 
     def _at_paths(self) -> list[Deviation]:
         return [one for path in dict.fromkeys(self._paths) for one in self._at(path)]
@@ -219,7 +215,7 @@ class Risks:
 
     def matters(self, deviation: Deviation, *, asks: bool = False) -> bool:
         """Whether documents with the deviation can make the plan wrong. See `Form.values_of_factories` for `asks`."""
-        if deviation.cause is Cause.NAME:
+        if deviation.cause is Cause.COMPUTED:
             found = values_of_missing(self._form, deviation, asks=asks)
             return found is None or (bool(found) and self._can_match(deviation._replace(values=tuple(found))))
         if deviation.cause is Cause.DEFAULT:
@@ -320,8 +316,7 @@ def values_of_missing(form: Form, deviation: Deviation, *, asks: bool = False) -
     """Return the index values that all documents with this deviation show in place of a missing field, if known."""
     if deviation.cause is Cause.DEFAULT:
         return deviation.values
-    is_of_factory = deviation.cause is Cause.NAME and not deviation.values
-    return form.values_of_factories(deviation.path, asks=asks) if is_of_factory else None
+    return form.values_of_factories(deviation.path, asks=asks) if deviation.cause is Cause.COMPUTED else None
 
 
 def with_defaults_in_order(form: Form, plan: Plan, guards: Sequence[Guard], deviation: Deviation) -> Plan | None:

@@ -366,4 +366,4 @@ class FormMatches(Matches):
             return map(key, each(documents))
         if self._sort_key is not None and TIES in self._query.sort:  # that key needs the stored `_id` too
             return map(self._sort_key, decoded_page(page, None))
-        return map(key, map(lens.as_read, decoded_page(page, None)))
+        return map(key, map(lens.shown, decoded_page(page, None)))

@@ -111,4 +111,4 @@ def _key_with_id(key: SortKey | None, descending: bool, document: Mapping[str, A
 
 def _key_in_form(form: Form, paths: frozenset[str], key: SortKey, document: Mapping[str, Any]) -> Any:
     lens = form.lens(paths, True)
-    return key(document if lens.passes((document,)) else lens.as_read(document))
+    return key(document if lens.passes((document,)) else lens.shown(document))

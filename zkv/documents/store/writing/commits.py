@@ -26,7 +26,7 @@ from zkv.documents.store.catalogue.forms import first_marks
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.changes.transaction_steps import commit_number
 from zkv.documents.store.layout import limits, requests
-from zkv.documents.store.layout.collection import Collection, Index, Namespace, Rename
+from zkv.documents.store.layout.collection import Collection, Index, Namespace
 from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, SESSION, SLASH, holds_id, key_group_of, kind_of
 from zkv.documents.store.layout.moves import Move, listing_of
 from zkv.documents.store.layout.requests import LOCKED, Steps
@@ -162,9 +162,6 @@ def until_done(
                 collection = yield from state.catalogue.find_to_write(namespace)
             if collection is not None and retry is not None and not retry.knows_former(collection):
                 yield from read_former(state, collection, retry)
-            if state.form is not None and collection is not None and state.form.renames != collection.renames:
-                yield from _share_renames(state, collection, state.form.renames)
-                continue
             try:
                 steps = attempt(collection) if collection is not None else if_missing()
                 return (yield from contention.within(collection, steps) if contention and collection else steps)
@@ -537,16 +534,6 @@ def mark_multikey(state: StoreState, collection: Collection, found: NewMultikey)
         for index in collection.indexes
     ]
     yield from _store_mark(state, collection, indexes)
-
-
-def _share_renames(state: StoreState, collection: Collection, known: set[Rename]) -> Steps[None]:
-    """Add the collection's renames to `known`. If it lacks some, try once to store them."""
-    known.update(collection.renames)
-    if known != collection.renames:
-        try:
-            yield from _store_mark(state, collection._replace(renames=frozenset(known)), collection.indexes)
-        except (ChangedCollection, NoSuchTable):
-            state.catalogue.forget(collection.namespace)
 
 
 def _store_mark(

@@ -12,6 +12,7 @@ from functools import partial
 import pytest
 
 import zkv
+from zkv.client import thread_context
 from zkv.client.documents import blocking  # noqa: F401  it says how callers compare their tenants
 from zkv.client.tenants import context
 from zkv.client.tenants.context import current_tenant
@@ -130,7 +131,7 @@ def test_a_thread_that_copies_the_context_of_its_creator_gets_no_block(monkeypat
         start(thread)
 
     if not getattr(sys.flags, "thread_inherit_context", False):
-        monkeypatch.setattr(threading.Thread, "start", context._without_blocks(start_with_copy))
+        monkeypatch.setattr(threading.Thread, "start", thread_context.without(context.ENTRIES, start_with_copy))
     with app.tenant("a"), ThreadPoolExecutor(1) as pool:
         assert pool.submit(lambda: asyncio.run(seen_later())).result() is None
         assert pool.submit(copy_context().run, seen).result() == "a"

@@ -9,7 +9,6 @@ generator or to its consumer, and gets an error.
 """
 
 import sys
-import threading
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from contextvars import ContextVar
@@ -21,6 +20,7 @@ from uuid import UUID
 from zkv import limits
 from zkv.client import guards
 from zkv.client.tenants.frames import frames_of_task, is_for_thread_pool, owning_generator
+from zkv.client.thread_context import keep_from_threads
 from zkv.client.unawaited_writes import mark_as_async
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import tenants
@@ -37,6 +37,7 @@ _of_generators: Final[dict[FrameType, tuple["_Entry", ...]]] = {}  # their open 
 _ALL_APPS: Final = ""
 _HAS_ENDED: Final = ": the block in which this task or thread began has ended"
 _NO_BLOCK: Final = nullcontext()
+keep_from_threads(ENTRIES)
 
 
 def name_text(name: TenantName) -> str:
@@ -296,26 +297,3 @@ class TenantBlock(Using):
 
     def _tenant_for_entry(self) -> Tenant | None:
         return None if self._name is None else Tenant(self._app, self._name)
-
-
-def _without_blocks(start: Callable[[threading.Thread], None]) -> Callable[[threading.Thread], None]:
-    """Wrap `Thread.start` of a Python whose threads begin with a copy of their creator's context.
-
-    A pool's thread would keep the blocks of its first caller. Later, nothing tells a copy of that thread's context, as
-    `asyncio.run` makes, from one that the caller has passed on purpose, as `asyncio.to_thread` does.
-    """
-
-    @wraps(start)
-    def start_without_blocks(thread: threading.Thread) -> None:
-        token = ENTRIES.set(())
-        try:
-            start(thread)
-        finally:
-            ENTRIES.reset(token)
-
-    return start_without_blocks
-
-
-if getattr(sys.flags, "thread_inherit_context", False):  # as in free-threaded Python
-    _start = _without_blocks(threading.Thread.start)
-    threading.Thread.start = _start  # type: ignore[method-assign,assignment]  # no hook runs at a thread's start

@@ -8,11 +8,10 @@ or a cached result can be stored.
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from threading import get_ident
 from typing import Any, Final, TypeVar, cast
 
 from zkv.client import guards
-from zkv.client.thread_context import THREADS_INHERIT, is_context_of_thread
+from zkv.client.thread_context import keep_from_threads
 from zkv.client.transactions.same_cluster import AnyAsk, is_same
 from zkv.core.client.request import WRITE, AdminRequest, CommitRequest, KeyRequest, Request
 from zkv.core.protocol.messages import DropTable
@@ -21,18 +20,18 @@ from zkv.errors import InvalidRequest
 A = TypeVar("A", bound=AnyAsk)
 RUNS: Final = ContextVar[tuple["FunctionRun", ...]]("zkv.transactions", default=())  # at most one for each cluster
 _OUTSIDE: Final = "`with zkv.outside_transaction():`"
+keep_from_threads(RUNS)
 
 
 class FunctionRun:
     """The block in which the function of `transaction` runs once. Its tasks inherit it, but only until it ends."""
 
-    __slots__ = ("_has_ended", "_process", "_thread", "_token", "ask", "transaction")
+    __slots__ = ("_has_ended", "_process", "_token", "ask", "transaction")
 
     def __init__(self, transaction: object, ask: AnyAsk) -> None:
         self.transaction = transaction
         self.ask = ask
         self._process = guards.current_process()
-        self._thread = get_ident()
         self._has_ended = False
 
     def __enter__(self) -> None:
@@ -46,10 +45,8 @@ class FunctionRun:
 
     @property
     def covers_caller(self) -> bool:
-        """Whether it lasts, and the caller is no new thread or process that has only inherited it."""
-        if self._has_ended or self._process.is_forked_child:
-            return False
-        return not (THREADS_INHERIT and self._thread != get_ident() and is_context_of_thread())
+        """Whether it lasts, and the caller is no forked child, in which it would never end."""
+        return not self._has_ended and not self._process.is_forked_child
 
 
 def running_functions() -> list[FunctionRun]:

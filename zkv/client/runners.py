@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
 from zkv.client import guards
 from zkv.client.future import ResultFuture
-from zkv.client.transactions.plain_writes import RUNS, own_writes
+from zkv.client.own_writes import RUNS, own_writes
 from zkv.core.client.durations import Duration
 from zkv.core.client.loop_shortcuts import mark_reads
 from zkv.core.client.request import Request

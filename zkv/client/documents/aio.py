@@ -18,12 +18,12 @@ from zkv.client.documents.blocking import (
     require_kind,
     strict,
 )
+from zkv.client.own_writes import RUNS, own_writes
 from zkv.client.runners import AsyncAsk, run_async, submit
 from zkv.client.shared_methods import twin_of
 from zkv.client.tenants.context import in_tenants_of_call
 from zkv.client.transactions.aio import AsyncTransaction, transact
 from zkv.client.transactions.blocking import require_no_generator
-from zkv.client.transactions.plain_writes import RUNS, own_writes
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps

@@ -7,20 +7,16 @@ or a cached result can be stored.
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from contextvars import ContextVar
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final
 
 from zkv.client import guards
-from zkv.client.thread_context import keep_from_threads
+from zkv.client.own_writes import RUNS as RUNS
 from zkv.client.transactions.same_cluster import AnyAsk, is_same
 from zkv.core.client.request import WRITE, AdminRequest, CommitRequest, KeyRequest, Request
 from zkv.core.protocol.messages import DropTable
 from zkv.errors import InvalidRequest
 
-A = TypeVar("A", bound=AnyAsk)
-RUNS: Final = ContextVar[tuple["FunctionRun", ...]]("zkv.transactions", default=())  # at most one for each cluster
 _OUTSIDE: Final = "`with zkv.outside_transaction():`"
-keep_from_threads(RUNS)
 
 
 class FunctionRun:
@@ -67,19 +63,6 @@ def outside_transaction() -> Iterator[None]:
     finally:
         with suppress(ValueError):  # as in FunctionRun
             RUNS.reset(token)
-
-
-def own_writes(ask: A) -> A:
-    """Return a client's `ask` that refuses no write."""
-
-    def send(request: Request[Any], **options: Any) -> Any:
-        token = RUNS.set(())
-        try:
-            return ask(request, **options)
-        finally:
-            RUNS.reset(token)
-
-    return cast(A, send)
 
 
 def refuse_plain_write(ask: AnyAsk) -> None:

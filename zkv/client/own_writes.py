@@ -1,0 +1,24 @@
+"""Lets zkv write for itself in the function of a transaction. `transactions.plain_writes` has the rule for callers."""
+
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Any, Final, TypeVar, cast
+
+from zkv.client.thread_context import keep_from_threads
+
+A = TypeVar("A", bound=Callable[..., Any])
+RUNS: Final = ContextVar[tuple[Any, ...]]("zkv.transactions", default=())  # at most one FunctionRun for each cluster
+keep_from_threads(RUNS)
+
+
+def own_writes(ask: A) -> A:
+    """Return a client's `ask` that refuses no write."""
+
+    def send(request: object, **options: Any) -> Any:
+        token = RUNS.set(())
+        try:
+            return ask(request, **options)
+        finally:
+            RUNS.reset(token)
+
+    return cast(A, send)

@@ -263,3 +263,60 @@ async def test_wrong_arguments_of_a_queue(client: Any, table: str) -> None:
     for options in ({"delay_s": -1}, {"txn": client}, {"value": (1,)}):
         with pytest.raises(zkv.InvalidRequest):
             await done(queue.put(**{"value": 1, **options}))
+
+
+@dataclass
+class Member:
+    name: str
+    is_banned: bool = False
+
+
+@with_both_clients
+async def test_compare_and_set_drops_only_the_fields_that_it_may(client: Any, table: str) -> None:
+    users, members = client.table(table, codec=User), client.table(table, codec=Member)
+    version = await done(members.put("ban/a", Member("a", True)))
+    for _ in range(2):  # first with a version from elsewhere, then with one that the handle has read
+        with pytest.raises(zkv.CodecError, match=r'may_drop=\["is_banned"\]') as refused:
+            await done(users.put("ban/a", User("b"), if_version=version))
+        assert refused.value.effect == "none"
+        assert await done(users.get_entry("ban/a")) == (User("a"), version, None)
+    with pytest.raises(zkv.ConditionFailed):
+        await done(users.put("ban/a", User("b"), if_version=version + 1))
+    version = await done(members.put("ban/a", Member("b", True), if_version=version))
+    dropping = client.table(table, codec=User, may_drop=["is_banned"])
+    version = await done(dropping.put("ban/a", User("c"), if_version=version))
+    await done(users.put("ban/a", User("d"), if_version=version))
+    assert await done(members.get("ban/a")) == Member("d")
+
+
+@with_both_clients
+async def test_conditional_write_drops_no_field_of_a_row_that_it_cannot_read(client: Any, table: str) -> None:
+    version = await done(client.table(table, codec="json").put("ban/b", {"title": "a"}))
+    with pytest.raises(zkv.CodecError, match="stored field title"):
+        await done(client.table(table, codec=User).put("ban/b", User("a"), if_version=version))
+    await done(client.table(table, codec=User, may_drop=["title"]).put("ban/b", User("a"), if_version=version))
+    with pytest.raises(zkv.InvalidRequest, match="may_drop"):
+        client.table(table, codec="json", may_drop=["title"])
+
+
+@with_both_clients
+async def test_transaction_drops_no_field_of_a_row_that_it_relies_on(client: Any, table: str) -> None:
+    users, members = client.table(table, codec=User), client.table(table, codec=Member)
+    version = await done(members.put("ban/c", Member("a", True)))
+
+    async def write(handle: Any, value: Any, before: Callable[[Any], Any], **options: Any) -> None:
+        async with block(client.transaction()) as txn:
+            await done(before(handle.within(txn)))
+            handle.within(txn).put("ban/c", value, **options)
+
+    for before, options in [
+        (lambda joined: joined.get("ban/c"), {}),
+        (lambda joined: joined.scan(prefix="ban/c"), {}),
+        (lambda joined: joined.check("ban/c", version=version), {}),
+        (lambda _: None, {"if_version": version}),
+    ]:
+        with pytest.raises(zkv.CodecError, match="is_banned"):
+            await write(users, User("b"), before, **options)
+    await write(members, Member("b", True), lambda _: None, if_version=version)
+    await write(users, User("c"), lambda _: None)  # a blind write replaces the row
+    assert await done(members.get("ban/c")) == Member("c")

@@ -29,8 +29,15 @@ def test_each_bit_pattern_becomes_the_decimal_of_bson(seed: int) -> None:
     for head in heads:
         coefficient = draw.choice([draw.choice(COEFFICIENTS), draw.getrandbits(draw.randint(1, 113))])
         value = Decimal128.from_bid((head << 113 | coefficient).to_bytes(16, "little"))
+        valid = Decimal128.from_bid((head << 113).to_bytes(16, "little"))  # older versions of bson fail on 35 digits
+        same = valid if coefficient >= 10**34 and head & 0x3FFF < 12288 else value
         with decimal.localcontext(HOSTILE):
-            assert outcome(as_decimal, value) == outcome(Decimal128.to_decimal, value), value.bid
+            assert outcome(as_decimal, value) == outcome(Decimal128.to_decimal, same), value.bid
+
+
+def test_coefficient_of_35_digits_is_zero_without_bson(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(Decimal128, "to_decimal")
+    assert as_decimal(Decimal128.from_bid((6176 << 113 | 10**34 + 1).to_bytes(16, "little"))) == 0
 
 
 def test_each_decimal_becomes_the_bits_of_bson() -> None:

@@ -1,6 +1,6 @@
 """Table handles of the asyncio client."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
 from zkv.client.async_batches import all_keys, converted, is_short, merged, row_slices
@@ -8,7 +8,7 @@ from zkv.client.iterators import AsyncChangeIterator
 from zkv.client.memoize.memoized import AsyncMemoized, needs_options
 from zkv.client.scan_iterators import AsyncScanIterator
 from zkv.client.shared_methods import twin_of
-from zkv.client.tables.blocking import Bound, Table, TableScan, TableTransaction, TableWatch, TableWrites
+from zkv.client.tables.blocking import Bound, Table, TableScan, TableTransaction, TableWatch, TableWrites, time_left
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.core.apps.memoize.entry import MemoPolicy
 from zkv.core.client.changefeeds.changefeed import KEEP_S
@@ -27,6 +27,8 @@ K = TypeVar("K", bound=Bytes)
 
 class _Client(Protocol):
     """The methods of AsyncClient that a table needs. Importing AsyncClient here would be a cycle."""
+
+    _timeout_ms: int
 
     async def put(self, *args: Any, **options: Any) -> int: ...
     async def get(self, *args: Any, **options: Any) -> bytes | None: ...
@@ -141,9 +143,9 @@ class AsyncTableWatch(Generic[K, T]):
 class AsyncTable(Generic[T]):
     """`Table` for asyncio."""
 
-    def __init__(self, client: _Client, name: str, codec: AnyCodec) -> None:
+    def __init__(self, client: _Client, name: str, codec: AnyCodec, may_drop: Collection[str] = ()) -> None:
         self._client = client
-        self._codec = TableCodec[T](name, codec)
+        self._codec = TableCodec[T](name, codec, may_drop)
 
     @property
     def name(self) -> str:
@@ -182,8 +184,14 @@ class AsyncTable(Generic[T]):
         ttl_s: Duration | None = None,
         timeout_s: Duration | None = None,
     ) -> int:
+        data = self._codec.encode(key, value)
+        if if_version and self._codec.has_fields:
+            if (row := self._codec.last_read(key, if_version)) is None:
+                left_s = time_left(self._client._timeout_ms, timeout_s)
+                row, timeout_s = await self._client.get_entry(key, table=self.name, timeout_s=timeout_s), left_s()
+            self._codec.require_kept_at(key, if_version, row, data)
         options = {"if_version": if_version, "if_absent": if_absent, "w": w, "ttl_s": ttl_s, "timeout_s": timeout_s}
-        return await self._client.put(key, self._codec.encode(key, value), table=self.name, **options)
+        return await self._client.put(key, data, table=self.name, **options)
 
     @overload
     async def get(self, key: Bytes, *, r: str = "linearizable", timeout_s: Duration | None = None) -> T | None: ...

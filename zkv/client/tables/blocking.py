@@ -1,8 +1,9 @@
 """Table handles of the synchronous client. A handle adds the name of a table and a codec to the client's calls."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
+from zkv.client.arguments import deadline_after
 from zkv.client.iterators import ChangeIterator
 from zkv.client.memoize.memoized import Memoized, needs_options
 from zkv.client.scan_iterators import ScanIterator
@@ -16,6 +17,7 @@ from zkv.core.client.tables import RowCodec, TableChange, TableCodec, TableEntry
 from zkv.core.client.transactions.transaction import Appended
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest
+from zkv.net.clock import now_ms
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -33,6 +35,8 @@ else:
 class _Client(Protocol):
     """The methods of Client that a table needs. Importing Client here would be a cycle."""
 
+    _timeout_ms: int
+
     def put(self, *args: Any, **options: Any) -> int: ...
     def get(self, *args: Any, **options: Any) -> bytes | None: ...
     def get_entry(self, *args: Any, **options: Any) -> Any: ...
@@ -49,6 +53,12 @@ class _Client(Protocol):
     def _prepared_read(self, *args: Any, **options: Any) -> Any: ...
     def scan(self, *args: Any, **options: Any) -> ScanIterator: ...
     def watch(self, *args: Any, **options: Any) -> ChangeIterator: ...
+
+
+def time_left(default_ms: int, timeout_s: Duration | None) -> Callable[[], float]:
+    """Begin a call of several requests. The result gives the timeout of the next one."""
+    deadline_ms = now_ms() + default_ms if timeout_s is None else deadline_after(timeout_s, now_ms())
+    return lambda: max(deadline_ms - now_ms(), 1) / 1_000
 
 
 class TableWrites(Generic[T]):
@@ -69,6 +79,8 @@ class TableWrites(Generic[T]):
     ) -> None:
         """Store `value` at the commit. The conditions and `ttl_s` are those of `Table.put`."""
         data, table = self._codec.encode(key, value), self._codec.name
+        if self._codec.has_fields and not if_absent:
+            self._codec.check_in(self._writes._buffer, key, data, if_version)
         self._writes.put(key, data, table=table, if_version=if_version, if_absent=if_absent, ttl_s=ttl_s)
 
     def delete(self, key: Bytes, *, if_version: int | None = None) -> None:
@@ -87,6 +99,8 @@ class TableWrites(Generic[T]):
     def check(self, key: Bytes, *, version: int | None = None) -> None:
         """Make the commit require that the row has this version. 0 requires no row, and None any existing row."""
         self._writes.check(key, table=self._codec.name, version=version)
+        if self._codec.has_fields:
+            self._codec.check_in(self._writes._buffer, key, None, version)
 
     def version_read(self, key: Bytes) -> int:
         """The version with which the transaction has read a row, as `Transaction.version_read` returns it."""
@@ -190,9 +204,9 @@ class Table(Generic[T]):
     A value that the codec cannot encode or decode raises CodecError. Results have the keys as they were given.
     """
 
-    def __init__(self, client: _Client, name: str, codec: AnyCodec) -> None:
+    def __init__(self, client: _Client, name: str, codec: AnyCodec, may_drop: Collection[str] = ()) -> None:
         self._client = client
-        self._codec = TableCodec[T](name, codec)
+        self._codec = TableCodec[T](name, codec, may_drop)
 
     @property
     def name(self) -> str:
@@ -241,9 +255,18 @@ class Table(Generic[T]):
         ttl_s: Duration | None = None,
         timeout_s: Duration | None = None,
     ) -> int:
-        """Store `value` and return the new version. `if_version` and `if_absent` raise ConditionFailed if not met."""
+        """Store `value` and return the new version. `if_version` and `if_absent` raise ConditionFailed if not met.
+
+        With `if_version`, it raises CodecError instead of dropping a stored field that the codec does not read.
+        """
+        data = self._codec.encode(key, value)
+        if if_version and self._codec.has_fields:
+            if (row := self._codec.last_read(key, if_version)) is None:
+                left_s = time_left(self._client._timeout_ms, timeout_s)
+                row, timeout_s = self._client.get_entry(key, table=self.name, timeout_s=timeout_s), left_s()
+            self._codec.require_kept_at(key, if_version, row, data)
         options = {"if_version": if_version, "if_absent": if_absent, "w": w, "ttl_s": ttl_s, "timeout_s": timeout_s}
-        return self._client.put(key, self._codec.encode(key, value), table=self.name, **options)
+        return self._client.put(key, data, table=self.name, **options)
 
     @overload
     def get(self, key: Bytes, *, r: str = "linearizable", timeout_s: Duration | None = None) -> T | None: ...

@@ -11,7 +11,7 @@ from typing import Any
 
 from zkv.client.memoize.arguments import id_as_text, written
 from zkv.client.tasks.signature import Call, TaskSignature
-from zkv.client.tasks.unset_fields import parts_of
+from zkv.core.client.codecs.object_state import parts_of
 from zkv.errors import InvalidRequest
 
 

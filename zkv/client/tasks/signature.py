@@ -14,17 +14,18 @@ from typing import Any, Final, NamedTuple, get_type_hints
 
 import msgspec
 
-from zkv.client.tasks.dropped_fields import DroppedFields
 from zkv.client.tasks.unset_fields import Unset, mark_unset, unset_fields
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.transactions.blocking import Transaction
-from zkv.core.client.codecs.types import needs_pydantic
+from zkv.core.client.codecs.dropped_fields import WITHOUT_FIELDS, DroppedFields
+from zkv.core.client.codecs.object_state import parts_of
+from zkv.core.client.codecs.types import needs_pydantic, require_new_pydantic
+from zkv.core.client.codecs.validation import reachable
 from zkv.core.client.codecs.value_codec import ValueCodec
 from zkv.core.formats import apps
 from zkv.errors import CodecError, InvalidRequest
 
 _VARIADIC: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
-_WITHOUT_FIELDS: Final = (Any, object, str, int, float, bool, bytes, dict, list)
 
 
 class Call(NamedTuple):
@@ -59,8 +60,10 @@ class _Part:
 
     def __init__(self, name: str, kind: Any, may_drop: Collection[str] = ()) -> None:
         self._name = name
-        self._has_fields = kind not in _WITHOUT_FIELDS
+        self._has_fields = kind not in WITHOUT_FIELDS
         self._dropped = DroppedFields(kind, may_drop)
+        if needs_pydantic(kind):
+            require_new_pydantic()
         try:
             self._codec = ValueCodec[Any](apps.TABLE, "json" if kind in (Any, object) else kind)
         except InvalidRequest as error:
@@ -72,7 +75,12 @@ class _Part:
             return self._codec.encode(b"", value)
         except CodecError as error:
             what = f"{self._name} cannot be stored: {error.__cause__}"
-            raise CodecError(what, advice="give it a value of its annotated type") from error.__cause__
+            advice = "give it a value of its annotated type"
+            if any(
+                hasattr(one, "get_secret_value") for one in reachable(value, lambda one: dict(parts_of(one)).values())
+            ):
+                advice = "a job is not encrypted: let the task look up the secret, or pass `get_secret_value()` as text"
+            raise CodecError(what, advice=advice) from error.__cause__
 
     def description(self, data: bytes) -> bytes:
         return self._dropped.description if data.startswith((b"{", b"[")) else b""

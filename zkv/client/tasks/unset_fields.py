@@ -3,14 +3,11 @@
 A job stores all fields, because a default such as a new id must not be made again. It names the unset ones apart.
 """
 
-from collections import deque
-from collections.abc import Iterable, Mapping
 from functools import lru_cache
-from importlib import import_module
 from itertools import filterfalse
 from typing import Any, TypeAlias
 
-from zkv.core.client.codecs.object_state import fields_of
+from zkv.core.client.codecs.object_state import as_json, parts_of
 from zkv.core.client.codecs.shortcuts import SCALARS
 from zkv.core.client.codecs.types import needs_pydantic
 
@@ -53,19 +50,3 @@ def _is_flat_model(kind: Any) -> bool:
         return False
     has_extras = kind.model_config.get("extra") == "allow"
     return not has_extras and not any(needs_pydantic(field.annotation) for field in kind.model_fields.values())
-
-
-def parts_of(value: Any) -> Iterable[tuple[object, object]]:
-    """Return the items or fields of a value, each with its index, key or name."""
-    if isinstance(value, list | tuple | deque):
-        return enumerate(value)
-    if isinstance(value, set | frozenset):  # their order differs between processes
-        return [(member, member) for member in value]
-    if isinstance(value, Mapping):
-        return value.items()
-    return (fields_of(value) | (getattr(value, "__pydantic_extra__", None) or {})).items()
-
-
-def as_json(value: object) -> object:
-    """Return a value as pydantic writes it in JSON."""
-    return import_module("pydantic_core").to_jsonable_python(value, bytes_mode="hex", fallback=str)

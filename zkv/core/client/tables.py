@@ -1,11 +1,17 @@
 """Encodes the arguments and decodes the results of a table handle's calls."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Generic, NamedTuple, TypeVar, cast
 
+from zkv import limits
+from zkv.core.client import operations as ops
 from zkv.core.client.changefeeds.changefeed import Change
+from zkv.core.client.codecs.dropped_fields import WITHOUT_FIELDS, DroppedFields, names_to_drop
+from zkv.core.client.codecs.types import is_type
 from zkv.core.client.codecs.value_codec import AnyCodec, ValueCodec
 from zkv.core.client.operations import Bytes, VersionedValue, key_bytes
+from zkv.core.client.steps import Steps
+from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import CodecError, InvalidRequest
 
 T = TypeVar("T")
@@ -40,11 +46,19 @@ class TableChange(Generic[K, T]):
 
 
 class TableCodec(ValueCodec[T]):
-    """Converts the arguments and results of the calls on one table."""
+    """Converts the arguments and results of the calls on one table.
 
-    def __init__(self, table: str, codec: AnyCodec) -> None:
+    `has_fields`: the codec is a type that can ignore stored fields. A write may drop those in `may_drop`.
+    """
+
+    def __init__(self, table: str, codec: AnyCodec, may_drop: Collection[str] = ()) -> None:
         super().__init__(table, codec)
         self.name = table
+        self.has_fields = is_type(codec) and codec not in WITHOUT_FIELDS
+        self._dropped = DroppedFields(codec, names := names_to_drop(may_drop))
+        if names and not self.has_fields:
+            raise InvalidRequest("may_drop needs a type with fields as the codec", advice="leave it out")
+        self._last_read: tuple[Bytes, VersionedValue] | None = None
 
     def value(self, key: Bytes, data: bytes | None, default: R) -> T | R:
         """Decode the result of `get`, or return `default` if there is no row."""
@@ -52,7 +66,49 @@ class TableCodec(ValueCodec[T]):
 
     def entry(self, key: Bytes, entry: VersionedValue | None) -> TableEntry[T] | None:
         """Decode the result of `get_entry`."""
-        return None if entry is None else TableEntry(self.decode(key, entry.value), entry.version, entry.ttl_s)
+        if entry is None:
+            return None
+        if self.has_fields and type(key) in (str, bytes) and len(entry.value) <= limits.VALUE_BYTES_MAX:
+            self._last_read = key, entry
+        return TableEntry(self.decode(key, entry.value), entry.version, entry.ttl_s)
+
+    def last_read(self, key: Bytes, version: int) -> VersionedValue | None:
+        """Return the row of the last `get_entry` if it has this key and version, and so needs no further read."""
+        last = self._last_read
+        return (
+            last[1]
+            if last is not None and last[1].version == version and key_bytes(last[0]) == key_bytes(key)
+            else None
+        )
+
+    def require_kept(self, key: Bytes, stored: bytes, new: bytes) -> None:
+        """Raise CodecError if `new` would drop a field of the `stored` value that this codec does not read."""
+        if (field := self._dropped.first_replaced(stored, new)) is not None:
+            what = f"the write of key {key!r} in table {self.name} would drop the stored field {field}"
+            advice = f'write it with a codec that has the field, or give the table may_drop=["{field}"]'
+            raise CodecError(what, table=self.name, key=key, advice=advice).with_effect("none")
+
+    def require_kept_at(self, key: Bytes, version: int | None, row: VersionedValue | None, new: bytes) -> None:
+        """Do `require_kept` for a write that needs this version. At another one, its condition fails anyway."""
+        if row is not None and row.version == version:
+            self.require_kept(key, row.value, new)
+
+    def check_in(self, buffer: TransactionBuffer, key: Bytes, new: bytes | None, version: int | None) -> None:
+        """Do `require_kept` for a transaction's write of `new`, or for its `check` if that is None.
+
+        A row that the transaction knows is tested now. Any other is read at the commit, if it must have a `version`.
+        """
+        row_key = key_bytes(key)
+
+        def at_commit() -> Steps[None]:
+            if buffer.has_written(self.name, row_key) and (written := buffer.value(self.name, row_key)) is not None:
+                self.require_kept_at(key, version, (yield ops.get_entry(row_key, table=self.name)), written)
+
+        if new is not None and not buffer.needs_read(self.name, row_key):
+            if (stored := buffer.value(self.name, row_key)) is not None:
+                self.require_kept(key, stored, new)
+        elif version:
+            buffer.write_timed(self.name, row_key, at_commit, lambda *_: (), name=row_key, subject=None)
 
     def encode_all(self, rows: Mapping[K, T]) -> dict[K, bytes]:
         """Encode the rows of `mput`."""

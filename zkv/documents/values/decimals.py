@@ -1,7 +1,7 @@
 """Converts between `Decimal128` and `Decimal` by their bits, in a fraction of the time that `bson` takes.
 
 A Decimal128 has a sign bit, a biased exponent of 14 bits, and a coefficient of 113 bits. `bson` itself converts the
-rare values: NaN, the infinities, invalid encodings, and decimals that must be rounded or clamped.
+rare values: NaN, the infinities, encodings with a special exponent, and decimals that must be rounded or clamped.
 """
 
 import decimal
@@ -23,17 +23,17 @@ _scaled: Final = _EXACT.scaleb
 
 
 def decimal_of_bits(content: bytes) -> Decimal:
-    """Return the value of the 16 bytes of a Decimal128."""
+    """Return the value of the 16 bytes of a Decimal128. By IEEE 754, a coefficient of over 34 digits counts as zero."""
     bits = int.from_bytes(content, "little")
     coefficient, biased = bits & _COEFFICIENT_BITS, bits >> 113 & 0x3FFF
-    if biased > _BIASED_MAX or coefficient >= _COEFFICIENTS:
+    if biased > _BIASED_MAX:
         return Decimal128.from_bid(content).to_decimal()
-    number = _scaled(coefficient, biased - _BIAS)
+    number = _scaled(coefficient if coefficient < _COEFFICIENTS else 0, biased - _BIAS)
     return number.copy_negate() if bits >> 127 else number
 
 
 def as_decimal(value: Decimal128) -> Decimal:
-    """Return what `value.to_decimal()` returns."""
+    """Return the value of a Decimal128, as `decimal_of_bits` does."""
     high, low = value.__getstate__()
     if high & _NOT_EXPONENT or high >> 49 > _BIASED_MAX:
         return decimal_of_bits(value.bid)

@@ -2,8 +2,10 @@
 
 import dataclasses
 import sys
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property, lru_cache
+from importlib import import_module
 from types import MemberDescriptorType, WrapperDescriptorType
 from typing import Any, Final, NamedTuple
 
@@ -88,3 +90,19 @@ def _has_value(kind: type) -> bool:
         return kind is object
     equals = vars(kind).get("__eq__")
     return isinstance(equals, WrapperDescriptorType) or (equals is not None and _is_standard(kind))
+
+
+def parts_of(value: Any) -> Iterable[tuple[object, object]]:
+    """Return the items or fields of a value, each with its index, key or name."""
+    if isinstance(value, list | tuple | deque):
+        return enumerate(value)
+    if isinstance(value, set | frozenset):  # their order differs between processes
+        return [(member, member) for member in value]
+    if isinstance(value, Mapping):
+        return value.items()
+    return (fields_of(value) | (getattr(value, "__pydantic_extra__", None) or {})).items()
+
+
+def as_json(value: object) -> object:
+    """Return a value as pydantic writes it in JSON."""
+    return import_module("pydantic_core").to_jsonable_python(value, bytes_mode="hex", fallback=str)

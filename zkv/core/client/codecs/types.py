@@ -3,7 +3,6 @@
 pydantic is no dependency. It is imported only for a type that the program has made with it.
 """
 
-import inspect
 import warnings
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -31,6 +30,7 @@ from zkv.core.client.codecs.validation import (
     validation_error,
     validator_of,
 )
+from zkv.errors import InvalidRequest
 
 Functions: TypeAlias = tuple[Callable[[Any], bytes], Callable[[bytes], Any]]  # encode, decode
 _JSON_CLASSES: Final = (dict, list, str, int, float)
@@ -45,6 +45,14 @@ def is_type(codec: object) -> bool:
 def needs_pydantic(kind: Any) -> bool:
     """Whether a type contains a model or another class that only pydantic converts."""
     return any(hasattr(part, "__get_pydantic_core_schema__") for part in reachable(kind, _inner_types))
+
+
+def require_new_pydantic() -> None:
+    """Raise InvalidRequest if the installed pydantic is too old. zkv does not depend on it, so pip checks nothing."""
+    version = import_module("pydantic").VERSION
+    if tuple(map(int, version.split(".")[:2])) < (2, 11):
+        what = f"zkv needs pydantic 2.11 or later, not {version}"
+        raise InvalidRequest(what, advice="add `pydantic>=2.11` to your requirements, and install it")
 
 
 def json_functions(kind: Any) -> Functions:
@@ -96,9 +104,8 @@ def _has_hook(kind: object) -> bool:
 
 def _pydantic_functions(kind: Any, parts: list[object]) -> Functions:
     """Fields are stored under their names, because a field's aliases for writing and reading can differ."""
+    require_new_pydantic()
     pydantic = import_module("pydantic")
-    if "by_name" not in inspect.signature(pydantic.TypeAdapter.validate_json).parameters:
-        raise TypeError(f"it needs pydantic 2.11 or later, not {pydantic.VERSION}")
     if pydantic.BaseModel in parts:
         raise TypeError("BaseModel itself has no fields")
     try:

@@ -1,4 +1,4 @@
-"""Describes where the type of an argument declares fields, and where it holds data, such as the keys of a dict.
+"""Describes where a type declares fields, and where it holds data, such as the keys of a dict.
 
 A job stores this description, so that a worker can compare the producer's declaration with its own.
 """

@@ -1,8 +1,8 @@
-"""Finds a field of a stored argument that its type does not read, such as one that another release has added.
+"""Finds a field of a job's argument or of a row that its type does not read, such as one that another release added.
 
-Nearly every argument is encoded again to the stored bytes, and so has lost nothing. Otherwise, a name that the new
+Nearly every value is encoded again to the stored bytes, and so has lost nothing. Otherwise, a name that the new
 encoding lacks counts only if it is a field of the producer's type, and not of this one. Such a field can still have
-been read, by an alias or a validator. It is dropped only if the argument is decoded to the same value without the
+been read, by an alias or a validator. It is dropped only if the JSON is decoded to the same value without the
 field and with another value in it, and no validator looks up its name.
 """
 
@@ -15,21 +15,22 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from zkv.client.tasks.declared_fields import DeclaredFields, declared_fields, foreign_names
-from zkv.client.tasks.unset_fields import as_json, parts_of
+from zkv.core.client.codecs.declared_fields import DeclaredFields, declared_fields, foreign_names
 from zkv.core.client.codecs.diagnosis import changed_part
 from zkv.core.client.codecs.hooks import ID_MARK
+from zkv.core.client.codecs.object_state import as_json, parts_of
 from zkv.core.client.codecs.types import json_functions, needs_pydantic
 from zkv.core.client.codecs.validation import open_adapter
 from zkv.core.client.codecs.value_codec import ValueCodec
 from zkv.core.formats import apps
-from zkv.errors import CodecError
+from zkv.errors import CodecError, InvalidRequest
 
 _Path: TypeAlias = tuple[Any, ...]  # keys and indexes
 _Edit: TypeAlias = Callable[[Any], object]  # changes an object or an array of JSON in place
+WITHOUT_FIELDS: Final = (Any, object, str, int, float, bool, bytes, dict, list)
 _UNKNOWN_NAME: Final = "zkv_unknown_field"
 _PARSED_ID_MARK: Final = b'{"zkv_object_id":'  # a parser cannot tell ID_MARK from a user's key "$oid"
-_ALONE_MAX: Final = 8  # more similar objects than this share one test, because each test decodes the whole argument
+_ALONE_MAX: Final = 8  # more similar objects than this share one test, because each test decodes the whole value
 _FIELDS_MAX: Final = 100  # a larger dict is no TypedDict
 _DESCRIPTION_BYTES_MAX: Final = 1_000  # each job stores it, and a type can reach hundreds of classes
 
@@ -47,8 +48,16 @@ class _Gap(NamedTuple):
     kept: _Path
 
 
+def names_to_drop(given: Any) -> frozenset[str]:
+    """Return the names in the option `may_drop`. Raises InvalidRequest."""
+    names = [given] if isinstance(given, str) else given
+    if not isinstance(names, Collection) or not all(isinstance(name, str) for name in names):
+        raise InvalidRequest(f"may_drop must be a list of the names of parameters or fields, not {given!r}")
+    return frozenset(names)
+
+
 class DroppedFields:
-    """The test for the arguments of one type. It passes over the fields whose names are in `may_drop`."""
+    """The test for the values of one type. It passes over the fields whose names are in `may_drop`."""
 
     def __init__(self, kind: Any, may_drop: Collection[str]) -> None:
         self._kind = kind
@@ -63,7 +72,7 @@ class DroppedFields:
     def first(self, data: bytes, value: object, description: bytes) -> str | None:
         """Return the name of a field that was dropped when `data` was decoded to `value`, or None.
 
-        `description` is that of the producer. It is empty for a job that was stored without one.
+        `description` is that of the producer. It is empty for a row, and for a job that was stored without one.
         """
         if self._has_iterators:  # encoding consumes them
             value = self._codec.decode(b"", data)
@@ -82,6 +91,18 @@ class DroppedFields:
                 if not (is_computed or str(name) in self._may_drop or self._is_looked_up(data, paths, name)):
                     return str(name)
                 discarded.update((*path, name) for path in paths)
+        return None
+
+    def first_replaced(self, data: bytes, new: bytes) -> str | None:
+        """Return the name of a field of `data` that the type does not read and that `new` lacks, or None."""
+        try:
+            return self.first(data, self._codec.decode(b"", data), b"")
+        except CodecError:  # the type reads nothing, so only the names can tell
+            pass
+        with suppress(ValueError, RecursionError):  # what is no JSON has no fields
+            for _, gap in self._foreign_gaps(_parsed(data), _parsed(new), b""):
+                if names := [name for name in map(str, gap.missing) if name not in self._may_drop]:
+                    return names[0]
         return None
 
     def _foreign_gaps(self, stored: Any, again: Any, description: bytes) -> Iterator[tuple[_Path, _Gap]]:

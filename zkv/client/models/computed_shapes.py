@@ -41,6 +41,10 @@ class ObjectShape(Shape):
         return self.fields.get(self.own_name(name)) or ((name, self.entries) if self.entries.options else None)
 
 
+class DocumentShape(ObjectShape):
+    """The documents of a model, which no stage has changed."""
+
+
 def new_object(shapes: Mapping[str, Shape]) -> ObjectShape:
     """Return the shape of an object whose fields are stored under their own names."""
     return ObjectShape({name: (name, shape) for name, shape in shapes.items()})
@@ -50,8 +54,8 @@ def document_shape(mapping: ModelMapping[Any]) -> ObjectShape:
     """Return the shape of the documents of a model."""
     fields = {one.name: (one.stored, one.shape) for one in mapping.fields}
     if mapping.id is None:
-        return ObjectShape({"_id": ("_id", ANY), **fields}, mapping.shape.entries)
-    return ObjectShape(fields, mapping.shape.entries, {mapping.id.stored: mapping.id.name})
+        return DocumentShape({"_id": ("_id", ANY), **fields}, mapping.shape.entries)
+    return DocumentShape(fields, mapping.shape.entries, {mapping.id.stored: mapping.id.name})
 
 
 def as_object(shape: Shape) -> ObjectShape:

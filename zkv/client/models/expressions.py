@@ -14,9 +14,9 @@ from zkv.client.models.computed_shapes import (
     DECIMAL,
     NOTHING,
     ArrayShape,
+    DocumentShape,
     ObjectShape,
     as_object,
-    has_objects,
     has_renames,
     have_same_names,
     item_of,
@@ -25,12 +25,23 @@ from zkv.client.models.computed_shapes import (
     step,
 )
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.queries import USE_RAW, Translation, items_of
+from zkv.client.models.queries import USE_RAW, Translation, is_constant, is_path, items_of
 from zkv.client.models.shapes import ANY, Refused, Shape, is_array
 from zkv.documents.store.layout.bson_codec import Document
 
-_MIRRORED: Final = {"$lt": "$gt", "$lte": "$gte", "$gt": "$lt", "$gte": "$lte"}
-_COMPARING: Final = ("$eq", "$ne", "$cmp", *_MIRRORED, "$in", "$indexOfArray", "$setEquals", "$setIsSubset")
+_COMPARING: Final = (
+    "$eq",
+    "$ne",
+    "$cmp",
+    "$lt",
+    "$lte",
+    "$gt",
+    "$gte",
+    "$in",
+    "$indexOfArray",
+    "$setEquals",
+    "$setIsSubset",
+)
 _JOINING: Final = ("$ifNull", "$concatArrays", "$setUnion", "$setIntersection", "$setDifference")
 _SELECTING: Final = ("$min", "$max", "$mergeObjects")  # of their operands, or of the items of the only one
 _ADDING: Final = ("$add", "$subtract", "$sum", "$avg", "$abs")  # of timedeltas, they make a timedelta
@@ -55,13 +66,12 @@ class Term(NamedTuple):
 class Expressions(Translation):
     """Translates the expressions, filters and orders for documents of one shape. Its methods raise Refused.
 
-    `variables` has the shapes of the known variables, among them `CURRENT`. With `parses`, a text or float that is
-    compared with a field stands for a value of the field's class. In the `$expr` of `find` it does not.
+    `variables` has the shapes of the known variables, among them `CURRENT`.
     """
 
-    def __init__(self, mapping: ModelMapping[Any], variables: Mapping[str, Shape], *, parses: bool = True) -> None:
+    def __init__(self, mapping: ModelMapping[Any], variables: Mapping[str, Shape]) -> None:
         super().__init__(mapping)
-        self._variables, self._parses = variables, parses
+        self._variables = variables
         self.document = variables["CURRENT"]
 
     def path(self, path: str, inside: Shape | None = None) -> tuple[str, Shape]:
@@ -75,7 +85,7 @@ class Expressions(Translation):
 
     def term(self, given: Any) -> Term:
         """Translate an expression."""
-        if _is_path(given):
+        if is_path(given):
             return self._field(given)
         if isinstance(given, list | tuple):
             items = _aligned([self.term(one) for one in given])
@@ -125,15 +135,19 @@ class Expressions(Translation):
         return Term(_quoted(stored), shape)
 
     def _expression(self, expression: Any) -> Any:
-        return Expressions(self._mapping, self._variables, parses=False).term(expression).spec
+        return self.term(expression).spec
 
-    def _compared(self, value: Any, shape: Shape, place: str, operator: str = "$eq") -> Any:
+    def _require_optional(self, path: str, inside: Shape | None, place: str) -> None:
+        if isinstance(self.document, DocumentShape):  # a stage can leave None in a field of any shape
+            super()._require_optional(path, inside, place)
+
+    def _readings(self, value: Any, shape: Shape, place: str, operator: str = "$eq") -> list[Any]:
         if isinstance(value, timedelta) and shape is ANY:
             raise _unknown_unit()
-        return super()._compared(value, shape, place, operator)
+        return super()._readings(value, shape, place, operator)
 
     def _within(self, variables: Mapping[str, Shape]) -> "Expressions":
-        return Expressions(self._mapping, {**self._variables, **variables}, parses=self._parses)
+        return Expressions(self._mapping, {**self._variables, **variables})
 
     def _field(self, given: str) -> Term:
         if given.startswith("$$"):
@@ -187,19 +201,14 @@ class Expressions(Translation):
 
     def _comparison(self, name: str, given: Sequence[Any]) -> list[Term]:
         """Convert a constant as a filter on the other operand would."""
-        constants = [at for at, one in enumerate(given) if _is_constant(one)]
+        constants = [at for at, one in enumerate(given) if is_constant(one)]
         if len(given) != 2 or len(constants) != 1:
             terms = _aligned([self.term(one) for one in given])
             _require_one_unit([item_of(one.shape) for one in terms])
             return terms
         at = constants[0]
         other = self.term(given[1 - at])
-        shape = other.shape if self._parses or other.shape is ANY else Shape(Any)
-        if name == "$in" and at == 1 and isinstance(given[1], list | tuple | set | frozenset):
-            stored = [self._compared(one, shape, name) for one in given[1]]
-        else:
-            stored = self._compared(given[at], shape, name, name if at else _MIRRORED.get(name, name))
-        constant = Term(_quoted(stored), other.shape)
+        constant = Term(_quoted(self._constant_beside(other.shape, name, given[at], at)), other.shape)
         return [other, constant] if at else [constant, other]
 
     def _named(self, argument: Any, *keys: str) -> tuple[Document, list[Term]]:
@@ -249,7 +258,7 @@ class Expressions(Translation):
         is_short = not isinstance(argument, Mapping) or is_operation(argument)
         spec, (source,) = self._named({"field": argument, "input": "$$CURRENT"} if is_short else argument, "input")
         name = spec.get("field")
-        if type(name) is not str or _is_path(name):
+        if type(name) is not str or is_path(name):
             return Term(spec | {"field": self.term(name).spec, "input": _renamed(source).spec}, ANY)
         if (found := source.shape.field(name)) is None:
             raise self.unknown(name)
@@ -279,23 +288,12 @@ def _key(given: object) -> str:
     return str(given.value if isinstance(given, Enum) else given)
 
 
-def _is_path(given: object) -> bool:
-    return type(given) is str and given.startswith("$")
-
-
-def _is_constant(given: object) -> bool:
-    """Whether an expression is a value without any object, or a list of such."""
-    if isinstance(given, list | tuple | set | frozenset):
-        return all(map(_is_constant, given))
-    return not _is_path(given) and not has_objects(Shape(type(given)))
-
-
 def _quoted(stored: Any) -> Any:
     return {"$literal": stored} if _needs_quotes(stored) else stored
 
 
 def _needs_quotes(stored: Any) -> bool:
-    return any(map(_needs_quotes, stored)) if isinstance(stored, list) else isinstance(stored, dict) or _is_path(stored)
+    return any(map(_needs_quotes, stored)) if isinstance(stored, list) else isinstance(stored, dict) or is_path(stored)
 
 
 def _specs(terms: Mapping[str, Term]) -> Document:

@@ -4,15 +4,18 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
+from bson import Regex
+
+from zkv.client.models.filter_values import ARRAYS, UNCHECKED, can_be_none, readings
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.shapes import ANY, Refused, Shape, fields_in, is_url
-from zkv.client.models.text_forms import is_stored_as_text
-from zkv.client.models.values import StoredSet, Values, WrittenValues, parsed
+from zkv.client.models.shapes import ANY, Refused, Shape, fields_in, is_model
+from zkv.client.models.values import StoredSet, Values, WrittenValues
 from zkv.documents.methods import IndexKeys, Spec, sort_fields
 from zkv.documents.store.layout.bson_codec import Document
 
 _LOGICAL: Final = ("$and", "$or", "$nor")
-_RANGES: Final = ("$lt", "$lte", "$gt", "$gte")
+_MIRRORED: Final = {"$lt": "$gt", "$lte": "$gte", "$gt": "$lt", "$gte": "$lte"}
+_RANGES: Final = tuple(_MIRRORED)
 _PATHS_MAX: Final = 256  # that are cached; the keys of a dict can make any number
 USE_RAW: Final = "use the collection's `raw`, which has the stored names and values"
 
@@ -81,6 +84,8 @@ class Translation:
             else:
                 path, shape = self.path(name, inside)
                 add_once(stored, path, self._condition(condition, shape, name))
+                if _names_none(condition):
+                    self._require_optional(name, inside, name)
         return stored
 
     def update(self, update: Spec, upserted: Document | None) -> Document:
@@ -108,6 +113,8 @@ class Translation:
             return name, self.array_filters(condition)
         identifier, dot, path = name.partition(".")
         shape = self._identifiers.get(identifier, ANY)
+        if _names_none(condition):
+            self._require_optional(path, shape, name)
         if path:
             path, shape = self.path(path, shape)
         return identifier + dot + path, self._condition(condition, shape, name)
@@ -121,47 +128,79 @@ class Translation:
                 defaults[name] = self._mapping.new_id() if name == "_id" and value is None else value
         return defaults
 
+    def _require_optional(self, path: str, inside: Shape | None, place: str) -> None:
+        """Refuse a test for None where no model has None. It would not even find a missing field with a default."""
+        names, id = path.split(".") if path else [], self._mapping.id
+        if inside is None and names[0] == "_id" and id is not None:
+            names[0] = id.name
+        if not can_be_none(inside or self._mapping.shape, names):
+            raise Refused(f"{place} cannot be None", f"correct the value; {UNCHECKED}")
+
     def _condition(self, condition: Any, shape: Shape, place: str) -> Any:
-        if type(condition) in shape.stored_as_given:
+        if type(condition) is shape.only and shape.only in shape.stored_as_given:
             return condition
-        if isinstance(condition, set | frozenset):
-            condition = {"$eq": condition}
         if not _has_operators(condition):
-            return self._compared(condition, shape, place)
-        stored: Document = {}
+            stored = self._test("$eq", condition, shape, place)
+            return stored.get("$eq", stored)
+        stored = {}
         for operator, operand in condition.items():
-            if operator in ("$eq", "$ne") and isinstance(operand, set | frozenset) and len(operand) > 1:
-                same = {"$all": [self._compared(one, shape, place) for one in operand], "$size": len(operand)}
-                translated: Document = same if operator == "$eq" else {"$not": same}
-            else:
-                translated = {operator: self._operand(operator, operand, shape, place)}
-            for name, value in translated.items():
+            for name, value in self._test(operator, operand, shape, place).items():
                 add_once(stored, name, value)
         return stored
 
+    def _test(self, operator: str, operand: Any, shape: Shape, place: str) -> Document:
+        """Translate one operator, which can become others."""
+        if operator not in ("$eq", "$ne"):
+            return {operator: self._operand(operator, operand, shape, place)}
+        if isinstance(operand, set | frozenset) and len(operand) > 1:
+            same = {"$all": [self._compared(one, shape.items, place) for one in operand], "$size": len(operand)}
+            readings(operand, shape, place)  # refuses it unless the field is an array
+            return same if operator == "$eq" else {"$not": same}
+        found = self._readings(operand, shape, place)
+        return {"$in" if operator == "$eq" else "$nin": found} if found[1:] else {operator: found[0]}
+
     def _operand(self, operator: str, operand: Any, shape: Shape, place: str) -> Any:
-        if operator in ("$eq", "$ne", *_RANGES):
+        if operator in _RANGES:
             return self._compared(operand, shape, place, operator)
-        if operator in ("$in", "$nin", "$all") and isinstance(operand, list | tuple | set | frozenset):
+        if operator == "$all" and isinstance(operand, ARRAYS):
             return [(self._condition if _has_operators(one) else self._compared)(one, shape, place) for one in operand]
+        if operator in ("$in", "$nin") and isinstance(operand, ARRAYS):
+            return [found for one in operand for found in self._readings(one, shape, place)]
         if operator == "$not":
             return self._condition(operand, shape, place)
         if operator == "$elemMatch":
             return self._item_condition(operand, shape.items, place)
+        if operator == "$regex":
+            readings(Regex(""), shape, place)  # refuses it unless the field has texts
         return self._values.store(operand, ANY, place)
 
     def _item_condition(self, condition: Any, items: Shape, place: str) -> Any:
         if isinstance(condition, Mapping) and not _has_operators(condition):
             return self.filter(condition, items)
+        if _names_none(condition):
+            self._require_optional("", items, f"an item of {place}")
         return self._condition(condition, items, place)
 
     def _compared(self, value: Any, shape: Shape, place: str, operator: str = "$eq") -> Any:
-        """Convert a value that is compared with a field, or with the items of an array."""
-        if shape.items.options and len(shape.options) == 1 and not isinstance(value, list | tuple | set | frozenset):
+        """Convert a value where only one reading has room. Those of a number differ only by rounding."""
+        first, *others = self._readings(value, shape, place, operator)
+        if isinstance(value, str) and any(type(one) is not type(first) for one in others):
+            raise Refused(
+                f"the text for {place} fits several types of a union", f"give it as a value of one, or {USE_RAW}"
+            )
+        return first
+
+    def _readings(self, value: Any, shape: Shape, place: str, operator: str = "$eq") -> list[Any]:
+        """List the stored values that stand for a value which is compared with a field, or with its items."""
+        is_typed = type(value) is shape.only and not isinstance(value, (*ARRAYS, dict))
+        found = [value] if is_typed else readings(value, shape, place, is_bound=operator in _RANGES)
+        if shape.items.options and len(shape.options) == 1 and not isinstance(value, ARRAYS):
             shape = shape.items
-        if type(value) is str and operator in _RANGES and is_stored_as_text(shape.only) and not is_url(shape.only):
-            return value  # a bound such as "/home/" need not be a value of the class
-        value = parsed(value, shape, place, respells=False)
+        return [self._stored(one, shape, place, operator) for one in found]
+
+    def _stored(self, value: Any, shape: Shape, place: str, operator: str) -> Any:
+        if type(value) is str and operator in _RANGES:
+            return value
         if isinstance(value, datetime) and value.utcoffset() is not None and self._values.times == "exact":
             value = value.astimezone(UTC)
             if operator in _RANGES and (rest := value.microsecond % 1_000):
@@ -181,7 +220,7 @@ class Translation:
         if operator == "$pull":
             return self._item_condition(value, shape.items, place)
         if operator == "$pullAll":
-            return self._operand("$in", value, shape, place)
+            return self._item_condition({"$in": value}, shape.items, place)["$in"]
         if operator not in ("$push", "$addToSet"):
             return self._written.store(value, shape, place)
         if not _has_operators(value):
@@ -203,8 +242,32 @@ class Translation:
         if isinstance(expression, list | tuple):
             return [self._expression(one) for one in expression]
         if isinstance(expression, Mapping) and "$literal" not in expression:
-            return {name: self._expression(one) for name, one in expression.items()}
+            return {name: self._operands_of(name, one) for name, one in expression.items()}
         return self._values.store(expression, ANY, "$expr")
+
+    def _operands_of(self, operator: str, given: Any) -> Any:
+        """Translate the operands of an expression. A constant that is compared with a field gets its type."""
+        if (
+            operator not in ("$eq", "$ne", "$cmp", "$in", *_RANGES)
+            or not isinstance(given, list | tuple)
+            or len(given) != 2
+        ):
+            return self._expression(given)
+        at = int(is_constant(given[1]))
+        path, value = given[1 - at], given[at]
+        if not (is_constant(value) and is_path(path)) or path.startswith("$$"):
+            return self._expression(given)
+        if _names_none({operator: value}):
+            self._require_optional(path[1:], None, path)
+        stored, shape = self.path(path[1:])
+        constant = {"$literal": self._constant_beside(shape, operator, value, at)}
+        return [f"${stored}", constant] if at else [constant, f"${stored}"]
+
+    def _constant_beside(self, shape: Shape, operator: str, value: Any, at: int) -> Any:
+        """Convert the operand at this place of a comparison, as a filter on the other operand would."""
+        if operator == "$in" and at == 1 and isinstance(value, ARRAYS):
+            return self._operand("$in", value, shape, operator)
+        return self._compared(value, shape, operator, operator if at else _MIRRORED.get(operator, operator))
 
 
 def items_of(given: object) -> list[tuple[str, Any]]:
@@ -225,6 +288,27 @@ def _has_operators(condition: object) -> bool:
     if not isinstance(condition, Mapping):
         return False
     return any(str(name).startswith("$") and name not in _LOGICAL for name in condition)
+
+
+def _names_none(condition: Any) -> bool:
+    """Whether a condition compares its field with None."""
+    if not isinstance(condition, Mapping):
+        return condition is None
+    lists = [one for name, one in condition.items() if name in ("$in", "$nin", "$all") and isinstance(one, ARRAYS)]
+    values = [one for name, one in condition.items() if name in ("$eq", "$ne", "$not", *_RANGES)]
+    return any(map(_names_none, values)) or any(item is None for one in lists for item in one)
+
+
+def is_path(given: object) -> bool:
+    """Whether an expression names a field or a variable."""
+    return type(given) is str and given.startswith("$")
+
+
+def is_constant(given: object) -> bool:
+    """Whether an expression is a value without any object, or a list of such."""
+    if isinstance(given, ARRAYS):
+        return all(map(is_constant, given))
+    return not (is_path(given) or isinstance(given, Mapping) or is_model(type(given)))
 
 
 def _has_set(stored: object) -> bool:

@@ -22,6 +22,7 @@ from zkv.client.transactions.blocking import Transaction
 from zkv.core.apps.tasks.jobs import TaskJobs
 from zkv.core.apps.tasks.options import TaskOptions, Unique, task_options
 from zkv.core.apps.tenants.tenant import Tenant
+from zkv.core.client.codecs.dropped_fields import names_to_drop
 from zkv.core.client.durations import Duration, optional_seconds
 from zkv.errors import InvalidRequest
 
@@ -132,7 +133,7 @@ class TaskDefinition:
         self._key = given.pop("key", None)
         if self._key is not None and not callable(self._key):
             raise InvalidRequest(f"key must be a function of the task's arguments, not {self._key!r}")
-        self._may_drop = _field_names(given.pop("may_drop", ()))
+        self._may_drop = names_to_drop(given.pop("may_drop", ()))
         self._has_schedule = given.get("cron") is not None
         self.options = task_options(self.name, has_key=self._key is not None, **given)
         self.jobs = TaskJobs(app.name, self.options, surroundings())
@@ -225,13 +226,6 @@ def is_defined_again(earlier: Callable[..., Any], later: Callable[..., Any]) -> 
     if "<" in new.__qualname__ or old.__code__ is new.__code__:  # lambdas, factories and loops make many of one name
         return False
     return new.__code__.co_filename != new.__globals__.get("__file__")
-
-
-def _field_names(given: Any) -> frozenset[str]:
-    names = [given] if isinstance(given, str) else given
-    if not isinstance(names, Collection) or not all(isinstance(one, str) for one in names):
-        raise InvalidRequest(f"may_drop must be a list of the names of parameters or fields, not {given!r}")
-    return frozenset(names)
 
 
 def _error_classes(given: Any) -> tuple[type[BaseException], ...]:

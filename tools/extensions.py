@@ -99,9 +99,9 @@ _CALLED: Final = (
     *(f"core/apps/tasks/{name}.py" for name in ("changed_limits", "cluster_time", "dates", "queue_source")),
     *("client/concurrent_steps.py", "apps/queues/read_ahead.py"),
     *("client/app.py", "client/app_connections.py", "apps/start.py", "documents/declared_models.py"),
-    *("client/lazy.py", "apps/memoize/entry.py", "apps/memoize/groups.py"),
+    *("client/lazy.py", "apps/memoize/entry.py", "apps/memoize/groups.py", "apps/memoize/sources.py"),
     *(f"client/memoize/{name}.py" for name in ("memoized", "keys", "group_keys", "labels", "forwarding")),
-    *(f"client/memoize/{name}.py" for name in ("arguments", "names", "signatures")),
+    *(f"client/memoize/{name}.py" for name in ("arguments", "names", "signatures", "spellings", "enclosing")),
     "client/files.py",
     *("client/tasks/declared_fields.py", "client/tasks/keys.py"),
     "client/tasks/dropped_fields.py",  # it has an heir of `str`

@@ -9,7 +9,9 @@ from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import IntEnum
 from functools import cached_property, partial
+from itertools import product
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -146,3 +148,68 @@ def test_attributes_beside_the_fields_count_unless_they_are_cached() -> None:
     used = Placed(1)
     assert used.double == 2
     assert key(used) == key(Placed(1)) != key(Placed(2))
+
+
+def reaches(keys: CallKeys, invalidated: tuple[object, ...], called: tuple[object, ...]) -> bool:
+    return not {*keys.of_call(called, {})}.isdisjoint(keys.to_invalidate(invalidated, {}))
+
+
+def test_invalidation_reaches_each_spelling_of_an_id() -> None:
+    def listing(item: "Level | None", size: int = 10, *more: object) -> None: ...
+
+    keys, id = CallKeys(listing, "listing"), ObjectId()
+    for spellings in [-7, "-7"], [UUID(int=7), str(UUID(int=7))], [id, str(id)], [Level.LOW, 1, "1"]:
+        for one, other in product(spellings, repeat=2):
+            assert reaches(keys, (one,), (other, "10"))
+            assert reaches(keys, (other, "10"), (one,))
+            assert reaches(keys, (3, "4", one), ("3", 4, other))
+    assert not any(reaches(keys, (1,), (other,)) for other in ("01", True, 1.0, 2))
+
+
+def test_int_by_annotation_is_one_key_that_also_reaches_its_text() -> None:
+    def listing(item: int, other: object = 0, size: int = 10) -> None: ...
+
+    keys = CallKeys(listing, "listing")
+    assert keys.to_invalidate((7, "a", 5), {}) == [*keys.of_call((7, "a", 5), {})]
+    for one, other in product(product([7, "7"], [3, "3"], [1, "1", Level.LOW]), repeat=2):
+        assert reaches(keys, one, other)
+
+
+def test_invalidation_with_too_many_ids_is_refused_unless_they_are_ignored() -> None:
+    assert len(CallKeys(page, "page", ignore=["more"]).to_invalidate(tuple(range(20)), {})) == 2
+    with pytest.raises(zkv.InvalidRequest, match="too many ids"):
+        CallKeys(page, "page").to_invalidate(tuple(range(10)), {})
+
+
+def module_in(file: Path, name: str, source: str = "def f(): return 1") -> dict[str, Any]:
+    file.parent.mkdir(exist_ok=True)
+    file.write_text(source)
+    names: dict[str, Any] = {"__name__": name, "__file__": str(file), "__spec__": None}
+    exec(compile(source, file, "exec"), names)
+    return names
+
+
+def test_programs_of_one_name_share_results_only_if_they_have_one_source(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sys.modules, "__main__", SimpleNamespace(__spec__=None, __file__="main.py"))
+    first, again, other = (
+        CallKeys(module_in(tmp_path / folder / "main.py", "__main__", f"N = {n}\ndef f(): return N")["f"], None)
+        for folder, n in zip("abc", (1, 1, 2), strict=True)
+    )
+    assert first.name == other.name == "main.f"
+    assert first.state == again.state != other.state
+
+
+def test_module_with_two_names_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    file = tmp_path / "shop" / "pages.py"
+    CallKeys(module_in(file, "shop.pages")["f"], None)
+    with pytest.raises(zkv.InvalidRequest, match=r"two names, shop\.pages and pages"):
+        CallKeys(module_in(file, "pages")["f"], None)
+    file.with_name("__init__.py").touch()
+    program = module_in(file, "__main__", "import enum\nclass Size(enum.Enum): S = 1\ndef f(size): ...")
+    monkeypatch.setitem(sys.modules, "__main__", SimpleNamespace(**program))
+    with pytest.raises(zkv.InvalidRequest, match=r"python -m PACKAGE\.pages"):
+        CallKeys(program["f"], None)
+    with pytest.raises(zkv.InvalidRequest, match="python -m"):
+        CallKeys(program["f"], "named").of_call((program["Size"].S,), {})

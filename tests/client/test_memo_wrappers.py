@@ -343,8 +343,8 @@ def test_default_by_keyword_shares_a_key_even_if_the_call_fits_no_signature() ->
 
 def test_keys_of_an_invalidation_do_not_multiply_with_the_defaults() -> None:
     keys = CallKeys(validate_call(lambda a, b=1, c=2, d=3, e=4, f=5, g=6, h=7, i=8: None), "page")
-    assert keys.to_invalidate((7,), {}) == [*keys.of_call((7,), {})]
-    assert len(keys.to_invalidate((7,), {})) <= 4
+    assert keys.to_invalidate(("a",), {}) == [*keys.of_call(("a",), {})]
+    assert len(keys.to_invalidate(("a",), {})) <= 4
 
 
 def test_a_wrapper_that_takes_an_argument_hides_no_default() -> None:
@@ -365,3 +365,17 @@ def test_a_wrapper_that_takes_an_argument_hides_no_default() -> None:
     for call, invalidated in product(spellings, repeat=2):
         assert set(keys.of_call(*call)) & set(keys.to_invalidate(*invalidated)), (call, invalidated)
     assert not set(keys.of_call(("ada", "tea", 2), {})) & set(keys.to_invalidate(("ada", "tea", 1), {}))
+
+
+@pytest.mark.parametrize("taken", [("ada",), ("ada", "en")])
+@pytest.mark.parametrize("parameters", ["a", "a, b=1, c=2"])
+def test_invalidations_and_groups_reach_each_spelling_if_a_wrapper_takes_arguments(
+    taken: tuple[str, ...], parameters: str
+) -> None:
+    wrapper = f"@(lambda inner: wraps(inner)(lambda *args, **kwargs: inner(*args[{len(taken)}:], **kwargs)))"
+    keys = CallKeys(module_with(f"{wrapper}\ndef page({parameters}): ...")["page"], "page")
+    values: dict[str, object] = {"a": 7} if parameters == "a" else {"a": 7, "b": 1, "c": 6}
+    calls = [((*taken, *args), kwargs) for args, kwargs in spellings(values, {"b": 1, "c": 2})]
+    for call, invalidated in product(calls, repeat=2):
+        assert {*keys.of_call(*call)} & {*keys.to_invalidate(*invalidated)}
+        assert 7 in keys.values_of("a", *call)

@@ -3,6 +3,7 @@
 from tests.mutants.mutant import Edit, Mutant
 
 _CROSSED = ("crossed",)
+_MEMOIZED = (*_CROSSED, "memoized calls")
 
 FAULTS = (
     Mutant(
@@ -57,13 +58,33 @@ FAULTS = (
         "memoize",
         "a call returns a result from before an acknowledged invalidation",
         (Edit("zkv/core/apps/memoize/entry.py", "if_version=self._held(), ", ""),),
-        include=_CROSSED,
+        include=_MEMOIZED,
     ),
     Mutant(
         "new generation of memoized results repeats a token",
         "memoize",
         "a result from before the invalidation of its group counts again",
         (Edit("zkv/core/apps/memoize/groups.py", 'b"%d %b %b" % (self._reads, owner, key)', "key"),),
-        include=_CROSSED,
+        include=_MEMOIZED,
+    ),
+    Mutant(
+        "derived result ignores the tokens of its sources",
+        "memoize",
+        "an outer result counts again once its invalidated source is computed again",
+        (Edit("zkv/core/apps/memoize/sources.py", " if _digest(key, sources) == self.digest else None", ""),),
+        include=_MEMOIZED,
+    ),
+    Mutant(
+        "result of an unstored result is stored",
+        "memoize",
+        "an outer result outlives an invalidation that arrives during the inner computation",
+        (
+            Edit(
+                "zkv/core/apps/memoize/entry.py",
+                "is_covered = inner.sources is None and self.is_same_call(inner)",
+                "is_covered = inner.sources is None",
+            ),
+        ),
+        include=_MEMOIZED,
     ),
 )

@@ -54,6 +54,14 @@ def test_large_data_reaches_its_mechanisms(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.slow
+def test_nested_memoized_calls_pass_while_leaders_are_killed() -> None:
+    for seed in range(1, 4):
+        report = simulate(seed, Plan(crossed=True, include=(matrix.MEMOIZED_CALLS, matrix.LEADER_CHANGE)))
+        assert (report.result, report.failures) == ("passed", [])
+        assert report.outcomes["memoized calls done"]
+
+
+@pytest.mark.slow
 def test_app_passes_while_it_is_split_and_its_leaders_are_killed() -> None:
     report = simulate(1, Plan(crossed=True, bursts=2, include=(matrix.APPS, matrix.LEADER_CHANGE)))
     assert (report.result, report.failures) == ("passed", [])

@@ -303,3 +303,87 @@ def test_an_awaitable_keeps_its_tenant(app, zkv_client, group):
         await app.aio.client.close()
 
     asyncio.run(main())
+
+
+@cluster
+@GROUPS
+def test_all_tenants_are_invalidated_only_on_request(app, group):
+    async def compute(user: str = "ada") -> str: ...
+
+    async def invalidate():
+        await app.aio.memoize(ttl_s=600, name="page", per_tenant=True, group=group)(compute).invalidate_all(
+            all_tenants=True
+        )
+        await app.aio.client.close()
+
+    page = counting(app, group=group)
+    in_each(app, page)
+    for options in {}, {"all_tenants": False}, {"all_tenants": "no"}:
+        with pytest.raises(zkv.InvalidRequest, match="all_tenants"):
+            page.invalidate_all(**options)
+    assert in_each(app, page) == ["a1", "b2"]
+    with app.tenant("a"):
+        page.invalidate_all(all_tenants=True)
+    assert in_each(app, page) == ["a3", "b4"]
+    asyncio.run(invalidate())
+    assert in_each(app, page) == ["a5", "b6"]
+
+
+@cluster
+def test_a_shared_result_ends_with_the_tenant_whose_data_it_has_used(app, zkv_client):
+    invoices, page, runs = app.collection("invoices", per_tenant=True), counting(app), count()
+    reads = [
+        lambda: invoices.count_documents({}),
+        lambda: invoices.count_documents({"paid": True}),
+        lambda: invoices.find_one({"_id": 1}),
+        lambda: invoices.find_one({"_id": 2}),
+        lambda: list(invoices.find()),
+        lambda: list(invoices.aggregate([{"$group": {"_id": None}}])),
+        lambda: invoices.distinct("_id"),
+        lambda: app.transact(lambda txn: invoices.within(txn).find_one({"_id": 1})),
+        app.collection("empty", per_tenant=True).find_one,
+        lambda: zkv_client.documents(f"billing:{current_tenant('billing', '').name}").invoices.find_one({"_id": 1}),
+        page,
+    ]
+
+    @app.memoize(ttl_s=600, name="summary")
+    def summary(tenant: str, number: int) -> int:
+        with app.tenant(tenant):
+            reads[number]()
+        return next(runs)
+
+    def summaries(tenant):
+        return [summary(tenant, number) for number in range(len(reads))]
+
+    in_each(app, lambda: [invoices.insert_one({"_id": 1}), *[read() for read in reads]])
+    dropped, kept = summaries("a"), summaries("b")
+    assert summaries("a") == dropped
+    replace(zkv_client, "a")
+    assert (set(summaries("a")) & set(dropped), summaries("b")) == (set(), kept)
+
+
+@cluster
+@GROUPS
+def test_an_invalidation_reaches_the_results_of_other_tenants(app, group):
+    page, runs = counting(app, group=group), count(1)
+
+    @app.memoize(ttl_s=600, name="borrowed", per_tenant=True)
+    def borrowed() -> str:
+        with app.tenant("a"):
+            return f"{page()}.{next(runs)}"
+
+    assert in_each(app, borrowed) == in_each(app, borrowed) == ["a1.1", "a1.2"]
+    with app.tenant("a"):
+        page.invalidate()
+    assert in_each(app, borrowed) == ["a2.3", "a2.4"]
+
+
+@cluster
+def test_the_own_tenant_is_no_source(app, sent):
+    invoices = app.collection("invoices", per_tenant=True)
+    total = app.memoize(ttl_s=600, name="total", per_tenant=True)(lambda: invoices.count_documents({}))
+    with app.tenant("a"):
+        total()
+        sent.clear()
+        total()
+    assert len(sent) == 1

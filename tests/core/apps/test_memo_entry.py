@@ -22,7 +22,7 @@ def row(value: bytes, version: int) -> VersionedValue:
 def test_result_replaces_only_the_own_claim() -> None:
     entry = new_entry()
     next(steps := by_lists(entry.find(b"me")))
-    assert operations(steps.send([None])) == [PutWithTtl(b"k", b"?me", 3_000, 0), ExtendTtl(b"k", 3_000)]
+    assert operations(steps.send([None])) == [PutWithTtl(b"k", b"?me" + LABEL, 3_000, 0), ExtendTtl(b"k", 3_000)]
     assert finish(steps, 5) is None
     assert operations(next(steps := by_lists(entry.store(7)))) == [PutWithTtl(b"k", LABEL + b"=7", 60_000, 5)]
     assert (finish(steps, GONE), entry.refusal, list(entry.leave(None))) == (7, None, [])
@@ -31,7 +31,7 @@ def test_result_replaces_only_the_own_claim() -> None:
 def test_claim_replaces_a_result_without_a_label() -> None:
     entry = new_entry()
     next(steps := by_lists(entry.find(b"me")))
-    assert operations(steps.send([row(b"=7", 4)]))[0] == PutWithTtl(b"k", b"?me", 3_000, 4)
+    assert operations(steps.send([row(b"=7", 4)]))[0] == PutWithTtl(b"k", b"?me" + LABEL, 3_000, 4)
     assert (finish(steps, 5), entry.is_held) == (None, True)
 
 

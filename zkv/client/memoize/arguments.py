@@ -11,7 +11,7 @@ from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, Flag
 from functools import lru_cache
-from pathlib import PurePath, PureWindowsPath
+from pathlib import Path, PurePath, PureWindowsPath
 from typing import Any, Final
 from uuid import UUID
 
@@ -20,6 +20,7 @@ from zkv.core.client.codecs.object_state import BOOKKEEPING, attributes_of, fiel
 
 # `str` gives the whole value of these classes. A subclass can have more state, so it does not count.
 _WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, date, timedelta, UUID})
+MAIN_MODULES: Final = ("__main__", "__mp_main__")
 _BSON_MODULES: Final = ("bson.binary", "bson.decimal128", "bson.timestamp", "bson.datetime_ms")  # of further ids
 
 
@@ -67,10 +68,17 @@ def full_name(defined: Any) -> str:
 
 def module_name(module: str) -> str:
     """Name a module. One that runs as a program gets the name by which others import it."""
-    if module not in ("__main__", "__mp_main__"):
+    if module not in MAIN_MODULES:
         return module
     main = sys.modules[module]
     return main.__spec__.name if main.__spec__ else PurePath(getattr(main, "__file__", module)).stem
+
+
+def runs_by_path_in_package(names: dict[str, Any]) -> bool:
+    """Whether the module with these `names` runs as `python shop/pages.py`, while others import it as `shop.pages`."""
+    if names.get("__name__") not in MAIN_MODULES or names.get("__spec__") or not names.get("__file__"):
+        return False
+    return Path(names["__file__"]).with_name("__init__.py").exists()
 
 
 def found_by_name(defined: Any, names: dict[str, Any]) -> Any:
@@ -85,6 +93,8 @@ def found_by_name(defined: Any, names: dict[str, Any]) -> Any:
 @lru_cache(1024)
 def class_text(kind: Any) -> str:
     """Name a class. A function can make many classes of one name, so their constants count too."""
+    if runs_by_path_in_package(getattr(sys.modules.get(kind.__module__), "__dict__", {})):
+        raise TypeError(f"the class {kind.__name__} has another name in its package, unless `python -m` runs its file")
     constants: list[object] = []
     for one in kind.__mro__:
         if found_by_name(one, getattr(sys.modules.get(one.__module__), "__dict__", {})) is not one:

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 
 from zkv.client.memoize.keys import CallKeys
-from zkv.core.apps.memoize.groups import Keys
+from zkv.core.apps.memoize.sources import Keys
 from zkv.errors import InvalidRequest
 
 

@@ -3,21 +3,26 @@
 import inspect
 import re
 from collections.abc import Callable, Iterable, Mapping
-from functools import lru_cache
+from contextlib import suppress
+from functools import cache, lru_cache, partial
 from hashlib import blake2b
 from inspect import Parameter
-from itertools import chain, count
-from typing import Any, TypeAlias
+from itertools import chain, count, product
+from math import prod
+from typing import Any, Final, TypeAlias
 
+from zkv import limits
 from zkv.client.memoize.arguments import id_as_text, text_of, written
 from zkv.client.memoize.names import function_name
-from zkv.client.memoize.signatures import VARIADIC, declared_by, positional_names
+from zkv.client.memoize.signatures import TAKEN, VARIADIC, declared_by, positional_names
+from zkv.client.memoize.spellings import members_in_annotations, spellings_of
 from zkv.core.client.operations import key_bytes
 from zkv.core.formats import apps
 from zkv.errors import InvalidRequest
 
 _Named: TypeAlias = Mapping[str, object]
 _Reading: TypeAlias = dict[str, Any]  # by parameter: its index or indexes in (*args, *keyword values, *defaults)
+_FIRST_TAKEN: Final = TAKEN + "0"
 
 
 class CallKeys:
@@ -26,6 +31,9 @@ class CallKeys:
     A call has a key for each of its readings. Its result depends on all these rows, and an invalidation deletes them.
     All forms of a call (by position, by keyword, with defaults) have the true reading in common, and so one key.
     A reading has a second key without its defaults, which stays the same if the function gains an optional parameter.
+    An invalidation also deletes the keys that the call has with other spellings of its ids, such as "7" for 7.
+    An int that is annotated as `int` needs none, which keeps most invalidations at one key: a call that passes "7"
+    there has the keys of 7 too.
     """
 
     def __init__(
@@ -38,6 +46,8 @@ class CallKeys:
         declared = declared_by(function)
         self._is_exact = declared.is_exact
         self._signatures = declared.readings()
+        self._shifted = declared.shifted()
+        self._members = cache(partial(members_in_annotations, function))  # the module can define an enum later
         self._parameters = declared.signature.parameters
         self._positional = positional_names(declared.signature)
         self._takes_keywords = any(one.kind is Parameter.VAR_KEYWORD for one in self._parameters.values())
@@ -50,11 +60,25 @@ class CallKeys:
         if isinstance(ignore, str | bytes) or not isinstance(ignore, Iterable):
             raise InvalidRequest(f"ignore must be a list of parameter names, not {ignore!r}")
         self._ignored = {self._parameter(one, "ignore").name for one in ignore}
+        self._integers = [
+            name
+            for name, one in self._parameters.items()
+            if self._is_exact
+            and one.annotation in (int, "int")
+            and one.kind not in VARIADIC
+            and name not in self._ignored
+        ]
+        self._places = lru_cache(256)(self._find_places)
         # The positions that certainly have ignored arguments. A call that fills one needs only its declared reading.
         certain = self._positional if declared.keeps_positions else []
         self._skipped = [at for at, name in enumerate(certain) if name in self._ignored]
         self._default_texts = {name: text_of(self._defaults[name]) for name in self._defaults.keys() - self._ignored}
         self._default_texts |= {ascii(name): text for name, text in self._default_texts.items()}  # see `_as_spelled`
+        self._default_spellings = {
+            name: {*map(text_of, spellings_of(self._defaults[name], ()))}
+            for name in self._defaults.keys() - self._ignored
+        }
+        self._default_spellings |= {ascii(name): texts for name, texts in self._default_spellings.items()}
         # A wrapper that takes leading arguments for itself passes each other one to an earlier parameter.
         may_shift = not (declared.is_exact or declared.keeps_positions)
         self._shifted_defaults = [self._default_texts.get(name) for name in self._positional if may_shift]
@@ -82,15 +106,23 @@ class CallKeys:
         return readings[:1] if self._skipped and self._skipped[0] < len(args) else readings
 
     def _keys_of(self, readings: list[_Reading], args: tuple[object, ...], kwargs: _Named) -> tuple[bytes, ...]:
-        values, defaults, keys = (*args, *kwargs.values(), *self._defaults.values()), self._default_texts, []
+        values, defaults, keys = (*args, *kwargs.values(), *self._defaults.values()), self._default_spellings, []
         for reading in readings:
             texts = {name: text_of(_taken(values, place)) for name, place in reading.items()}
-            keys.append(key := self._key(texts))
+            if (key := self._key(texts)) == self.unstored and _FIRST_TAKEN in reading:
+                continue  # the argument is ignored, or else the other readings refuse it too
+            keys.append(key)
             if defaults and key != self.unstored:
-                keys.append(self._key({name: text for name, text in texts.items() if text != defaults.get(name)}))
+                keys.append(
+                    self._key({name: text for name, text in texts.items() if text not in defaults.get(name, ())})
+                )
         if keys.count(self.unstored) == len(keys):
             for name, place in readings[0].items():
                 self._written(name, _taken(values, place))
+        for name in self._integers:
+            if type(values[readings[0][name]]) is not int:
+                keys += self._with_integers(readings[0], args, kwargs)
+                break
         return tuple(dict.fromkeys(keys))
 
     def form(self, args: tuple[object, ...], kwargs: _Named) -> str:
@@ -108,9 +140,38 @@ class CallKeys:
         return self._key({"beside": (key + label).hex()})
 
     def to_invalidate(self, args: tuple[object, ...], kwargs: _Named) -> list[bytes]:
-        """Return the keys of all readings of a call, also of those that `of_call` does not need."""
-        keys = self._keys_of(self._readings(len(args), *kwargs), args, kwargs)
-        return [key for key in self._with_shorter(keys, args, kwargs) if key != self.unstored]
+        """Return the keys of all readings of a call, also of those that `of_call` does not need, in all spellings."""
+        readings = self._readings(len(args), *kwargs)
+        ignored, integers = self._places(len(args), *kwargs)
+        choices = {
+            at: spellings
+            for at, value in enumerate((*args, *kwargs.values()))
+            if not (at in ignored or (at in integers and type(value) is int))
+            and (spellings := spellings_of(value, self._members()))[1:]
+        }
+        if prod(map(len, choices.values())) > limits.ID_COMBINATIONS_MAX:
+            what = f"this call of {self.name} has too many ids to invalidate each as a number and as a text"
+            raise InvalidRequest(what, advice="annotate its numbers as `int`, or use `invalidate_group`")
+        keys: tuple[bytes, ...] = ()
+        for values in product(*choices.values()):
+            call = _replaced(args, kwargs, dict(zip(choices, values, strict=True))) if values else (args, kwargs)
+            own = self._keys_of(readings, *call)
+            keys += self._with_shorter(own, *call) if self._shifted_defaults else own
+        return [key for key in dict.fromkeys(keys) if key != self.unstored]
+
+    def _find_places(self, length: int, *keywords: str) -> tuple[set[int], set[int]]:
+        """Return the indexes of the arguments that are part of no key, and of those that are annotated as `int`."""
+        readings, ignored = self._readings(length, *keywords), {*range(length + len(keywords))}
+        for place in chain.from_iterable(reading.values() for reading in readings):
+            ignored -= {place} if type(place) is int else {*(place if type(place) is tuple else place.values())}
+        return ignored, {readings[0][name] for name in self._integers}
+
+    def _with_integers(self, reading: _Reading, args: tuple[object, ...], kwargs: _Named) -> tuple[bytes, ...]:
+        """Return the keys that a call would have with an int for each text of one that is annotated as `int`."""
+        given = dict(enumerate((*args, *kwargs.values())))
+        spelled = {at: spellings_of(given.get(at), ())[1:] for at in map(reading.__getitem__, self._integers)}
+        numbers = {at: one for at, others in spelled.items() for one in others if type(one) is int}
+        return self._keys_of([reading], *_replaced(args, kwargs, numbers)) if numbers else ()
 
     def is_of_call(self, key: bytes) -> bool:
         """Whether a key with `prefix` is of this function. The keys of other names or data can begin alike."""
@@ -159,12 +220,21 @@ class CallKeys:
             bound.apply_defaults()  # also orders the arguments
             if self._is_exact and (missing := self._parameters.keys() - bound.arguments.keys() - self._ignored):
                 raise TypeError(f"missing a required argument: {min(missing)!r}")
-            kept = {n: at for n, at in bound.arguments.items() if n not in self._ignored and at not in replaced}
-            readings.append(kept | further)
+            readings.append(self._kept(bound.arguments, replaced) | further)
         # A call that does not fit the declared signature also has the key of its arguments as it spells them.
         if not readings or not (self._ignored or readings[0].keys() == self._parameters.keys()):
             readings.append(self._as_spelled(range(length), named))
+        for signature in self._shifted:
+            with suppress(TypeError):
+                bound = signature.bind_partial(*range(length), **known)
+                bound.arguments = defaults | bound.arguments
+                bound.apply_defaults()
+                if signature.parameters.keys() <= bound.arguments.keys() | self._ignored:
+                    readings.append(self._kept(bound.arguments, replaced) | further)
         return [reading for index, reading in enumerate(readings) if reading not in readings[:index]]
+
+    def _kept(self, places: _Reading, replaced: list[int]) -> _Reading:
+        return {name: at for name, at in places.items() if name not in self._ignored and at not in replaced}
 
     def _as_spelled(self, args: Iterable[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         by_position = dict(zip(chain(self._positional, map(str, count())), args, strict=False))
@@ -192,3 +262,8 @@ def _taken(values: tuple[object, ...], place: Any) -> object:
     if type(place) is int:
         return values[place]
     return tuple(values[at] for at in place) if type(place) is tuple else {n: values[at] for n, at in place.items()}
+
+
+def _replaced(args: tuple[object, ...], kwargs: _Named, new: Mapping[int, object]) -> tuple[tuple[object, ...], _Named]:
+    values = [new.get(at, value) for at, value in enumerate((*args, *kwargs.values()))]
+    return tuple(values[: len(args)]), dict(zip(kwargs, values[len(args) :], strict=True))

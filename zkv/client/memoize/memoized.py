@@ -1,26 +1,25 @@
 """Memoized functions of both clients. The rules are in `zkv.core.apps.memoize.entry` and `groups`."""
 
 import inspect
-import logging
-from collections.abc import Awaitable, Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
-from contextvars import ContextVar
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from functools import cache, lru_cache, update_wrapper, wraps
-from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, Protocol, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeVar, cast
 
 from zkv.client.locks.blocking import lock_owner
+from zkv.client.memoize.enclosing import ENCLOSING, computing, may_claim, report_failure, report_result
 from zkv.client.memoize.group_keys import GroupKeys
 from zkv.client.memoize.keys import CallKeys
 from zkv.client.memoize.labels import label_of, result_types, return_type
 from zkv.client.renewal import AsyncRenewed, Renewed
 from zkv.client.runners import run, run_async, run_to_end
 from zkv.client.shared_methods import twin_of
-from zkv.client.tenants.context import only
 from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.core.apps.memoize.deletion import drop_results
-from zkv.core.apps.memoize.entry import Hit, MemoEntry, MemoPolicy, hit_in, is_taken
-from zkv.core.apps.memoize.groups import GroupedEntry, Keys, current_hit, read_rows
-from zkv.core.apps.tenants.tenant import Tenant
+from zkv.core.apps.memoize.entry import Hit, MemoEntry, MemoPolicy, derived_in, hit_in, is_taken
+from zkv.core.apps.memoize.groups import GroupedEntry, current_hit, stamp_in
+from zkv.core.apps.memoize.sources import UNREADABLE, Keys, read_rows
+from zkv.core.apps.tenants.tenant import Outdated, Tenant
 from zkv.core.client import operations as ops
 from zkv.core.client.codecs.value_codec import AnyCodec, codec_for
 from zkv.core.client.steps import Steps, result_of
@@ -38,7 +37,6 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 R = TypeVar("R")
-_COMPUTING: Final = ContextVar[tuple[MemoEntry[Any], ...]]("zkv.memoize", default=())  # the enclosing calls
 
 
 class _Client(Protocol):
@@ -126,8 +124,11 @@ class _Function(Generic[P, R]):
         return self._keys.of_call(args, kwargs), self._groups.of_call(args, kwargs)
 
     def _read(self, own: Keys, groups: Keys) -> Any:
-        client, table, keys = self._client, self._codec.name, own + groups
-        return client._prepared_read(read_rows(table, keys)) if keys[1:] else client.get(keys[0], table=table)
+        """Read a call's rows, or only the value of its single one. An enclosing function needs the version too."""
+        keys = own + groups
+        if keys[1:] or ENCLOSING.get():
+            return self._client._prepared_read(read_rows(self._codec.name, keys))
+        return self._client.get(keys[0], table=self._codec.name)
 
     def _found(self, own: Keys, groups: Keys, read: Any, form: str, taken: bytes) -> Hit[R] | MemoEntry[R] | None:
         """Return the result in what `_read` gave, or else the entry by which the call gets one.
@@ -136,16 +137,21 @@ class _Function(Generic[P, R]):
         """
         key, codec, policy, label = own[0], self._codec, self._policy, self._label(form)
         keys = key, *groups, *own[1:]
-        if hit := current_hit(codec, keys, read, label) if keys[1:] else hit_in(codec, key, read, b"", label):
+        if not isinstance(read, dict):
+            if hit := hit_in(codec, key, read, b"", label):
+                return hit
+        elif not ENCLOSING.get() and (hit := current_hit(codec, keys, read, label)):  # `find` also gives the sources
             return hit
-        row = (read[key] and unpack_row_with_ttl(read[key])[0].value) if keys[1:] else read
+        row = (read[key] and unpack_row_with_ttl(read[key])[0].value) if isinstance(read, dict) else read
         if row and is_taken(row, label):
             return None
         entry: MemoEntry[R]
-        if keys[1:]:
+        if isinstance(read, dict):
             entry = GroupedEntry(codec, keys, label, policy, now_ms, read, taken)
         else:
             entry = MemoEntry(codec, key, label, policy, now_ms)
+        if row and not ENCLOSING.get() and (stamp := stamp_in(keys, read)) is not None:
+            entry.derived = derived_in(row, stamp, label)
         if self._keys.unstored in own:
             what = "an argument cannot be part of a cache key"
             entry.refusal = InvalidRequest(what, advice="pass ignored arguments by keyword")
@@ -161,18 +167,22 @@ class Memoized(_Function[P, R]):
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
         (own, groups), client = self._keys_of(args, kwargs), self._client
         form, taken = self._keys.form(args, kwargs), b""
-        while True:
-            entry = self._found(own, groups, read := self._read(own, groups), form, taken)
-            if isinstance(entry, MemoEntry):
-                if _may_claim(entry) and (hit := run(client.ask, entry.find(lock_owner(), was_absent=read is None))):
+        try:
+            while True:
+                entry = self._found(own, groups, read := self._read(own, groups), form, taken)
+                if not (entry is None or isinstance(entry, MemoEntry)):
+                    return entry.value
+                if entry is not None and (hit := self._later_hit(entry, was_absent=read is None)):
                     return hit.value
-                if not entry.is_taken:
+                if entry is not None and not entry.is_taken:
                     break
-            elif entry is not None:
-                return entry.value
-            own, taken = self._with_second_row(own, form), own[0]
-        with _Claim(client.ask, entry) as claim, _computing(entry, self._tenant):
-            return claim._run(entry.store(self._function(*args, **kwargs)))
+                own, taken = self._with_second_row(own, form), own[0]
+            with _Claim(client.ask, entry) as claim, computing(entry, client.ask, self._tenant):
+                return claim._run(entry.store(self._function(*args, **kwargs)))
+        except BaseException as error:
+            if not isinstance(error, Outdated):
+                report_failure()
+            raise
 
     def invalidate(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
         """Drop the result for these arguments. No later call returns a result whose computation began before."""
@@ -193,12 +203,27 @@ class Memoized(_Function[P, R]):
         """
         self._client.delete(self._groups.of_group(value), table=self._codec.name)
 
-    def invalidate_all(self) -> None:
+    def invalidate_all(self, *, all_tenants: bool | None = None) -> None:
         """Drop all results of the function. With the option `group` this is one write, and otherwise a scan.
 
-        Raises InvalidRequest in a hash table without that option.
+        Raises InvalidRequest in a hash table without that option. A function that is `per_tenant` needs either a
+        current tenant or `all_tenants=True`, which drops its results in one tenant after the other.
         """
         run(self._client.ask, self._drop_all())
+
+    def _later_hit(self, entry: MemoEntry[R], *, was_absent: bool) -> Hit[R] | None:
+        """Return a derived result that is current, or that of another caller. The read cache can serve the first."""
+        client, hit = self._client, None
+        if (derived := entry.derived) is not None:
+            with suppress(*UNREADABLE):
+                hit = entry.derived_hit(derived, [client._prepared_read(one) for one in derived.reads()])
+        if (
+            hit is None
+            and may_claim(entry)
+            and (hit := run(client.ask, entry.find(lock_owner(), was_absent=was_absent)))
+        ):
+            report_result(entry, client.ask)
+        return hit
 
 
 @twin_of(Memoized)
@@ -208,19 +233,23 @@ class AsyncMemoized(_Function[P, R]):
     async def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
         (own, groups), client = self._keys_of(args, kwargs), self._client
         form, taken = self._keys.form(args, kwargs), b""
-        while True:
-            entry = self._found(own, groups, read := await self._read(own, groups), form, taken)
-            if isinstance(entry, MemoEntry):
-                if _may_claim(entry) and (hit := await self._find(entry, was_absent=read is None)):
+        try:
+            while True:
+                entry = self._found(own, groups, read := await self._read(own, groups), form, taken)
+                if not (entry is None or isinstance(entry, MemoEntry)):
+                    return entry.value
+                if entry is not None and (hit := await self._later_hit(entry, was_absent=read is None)):
                     return hit.value
-                if not entry.is_taken:
+                if entry is not None and not entry.is_taken:
                     break
-            elif entry is not None:
-                return entry.value
-            own, taken = self._with_second_row(own, form), own[0]
-        async with _AsyncClaim(client.ask, entry):
-            with _computing(entry, self._tenant):
-                return await run_async(client.ask, entry.store(await self._function(*args, **kwargs)))
+                own, taken = self._with_second_row(own, form), own[0]
+            async with _AsyncClaim(client.ask, entry):
+                with computing(entry, client.ask, self._tenant):
+                    return await run_async(client.ask, entry.store(await self._function(*args, **kwargs)))
+        except BaseException as error:
+            if not isinstance(error, Outdated):
+                report_failure()
+            raise
 
     async def invalidate(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
         keys, client, table = self._keys.to_invalidate(args, kwargs), self._client, self._codec.name
@@ -229,8 +258,17 @@ class AsyncMemoized(_Function[P, R]):
     async def invalidate_group(self, value: object) -> None:
         await self._client.delete(self._groups.of_group(value), table=self._codec.name)
 
-    async def invalidate_all(self) -> None:
+    async def invalidate_all(self, *, all_tenants: bool | None = None) -> None:
         await run_async(self._client.ask, self._drop_all())
+
+    async def _later_hit(self, entry: MemoEntry[R], *, was_absent: bool) -> Hit[R] | None:
+        client, hit = self._client, None
+        if (derived := entry.derived) is not None:
+            with suppress(*UNREADABLE):
+                hit = entry.derived_hit(derived, [await client._prepared_read(one) for one in derived.reads()])
+        if hit is None and may_claim(entry) and (hit := await self._find(entry, was_absent=was_absent)):
+            report_result(entry, client.ask)
+        return hit
 
     def _find(self, entry: MemoEntry[R], *, was_absent: bool) -> Awaitable[Hit[R] | None]:
         async def undo(finding: "asyncio.Task[Hit[R] | None]") -> None:
@@ -278,20 +316,3 @@ def result_codec(function: Callable[..., Any], given: AnyCodec | None) -> TableC
         cause = error.what if isinstance(error, InvalidRequest) else error
         what = f"the return annotation of {function!r} cannot be used to store its results: {cause}"
         raise InvalidRequest(what, advice="give memoize a `codec`") from error
-
-
-def _may_claim(entry: MemoEntry[Any]) -> bool:
-    """A call does not wait for the claim of an enclosing call, which would never end."""
-    return entry.refusal is None and not any(one.name == entry.name and one.is_held for one in _COMPUTING.get())
-
-
-@contextmanager
-def _computing(entry: MemoEntry[Any], tenant: Tenant | None) -> Iterator[None]:
-    before = _COMPUTING.set((*_COMPUTING.get(), entry))
-    try:
-        with only(tenant):
-            yield
-    finally:
-        _COMPUTING.reset(before)
-    if entry.refusal is not None:
-        logging.getLogger("zkv.memoize").warning("cannot store %s: %s", entry.name.decode(), entry.refusal)

@@ -3,9 +3,12 @@
 The name of a `def` belongs to what its module defines under that name, decorators included. Any other wrapper of that
 function gets a digest of its own name and of the values that it captures. If these have no stable text, such wrappers
 share their keys and invalidations, and labels keep their results apart.
+
+Many programs have a main module of one name. So the label of a function in such a module covers the module's source.
 """
 
 import inspect
+import linecache
 import logging
 from contextlib import suppress
 from functools import WRAPPER_ASSIGNMENTS, partial
@@ -13,13 +16,23 @@ from hashlib import blake2b
 from types import CodeType, FunctionType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
-from zkv.client.memoize.arguments import class_text, found_by_name, full_name, module_name, text_of, written
+from zkv.client.memoize.arguments import (
+    MAIN_MODULES,
+    class_text,
+    found_by_name,
+    full_name,
+    module_name,
+    runs_by_path_in_package,
+    text_of,
+    written,
+)
 from zkv.client.memoize.signatures import without_caches
 from zkv.core.client.codecs.validation import reachable
 from zkv.errors import InvalidRequest
 
 _OWNERS: Final[dict[str, tuple[Any, object]]] = {}  # by name: the callable, and the `__spec__` that its module had
 _WRAPPERS: Final[dict[str, int]] = {}  # by name and visible state: how many this process has memoized
+_MODULES: Final[dict[str, str]] = {}  # by file: the name of the first module that has memoized a function of it
 _LINES: Final[dict[tuple[str, str], int]] = {}  # by file and place: the line of the first wrapper that had the place
 
 
@@ -29,18 +42,40 @@ def function_name(function: Any) -> tuple[str, str]:
     inner = inspect.unwrap(function, stop=inspect.ismethod)
     if not inspect.isfunction(inner) or inner.__name__ == "<lambda>" or inner.__closure__:
         raise _refusal(function, "it is a closure, a lambda, or not a plain function")
-    name = full_name(inner)
+    _require_one_module_name(function, inner)
+    name, program = full_name(inner), _program(inner)
     if _owns_name(function, inner):
         _reserve(name, function, inner)
-        return name, ""
+        return name, program
     try:
-        return f"{name}.{blake2b(_captured(function, (inner,)).encode(), digest_size=16).hexdigest()}", ""
+        return f"{name}.{blake2b(_captured(function, (inner,)).encode(), digest_size=16).hexdigest()}", program
     except (TypeError, ValueError, RecursionError) as error:
         warning = "the keys of %s leave out the state of its decorators (%s); give a `name` if results depend on it"
         logging.getLogger("zkv.memoize").warning(warning, name, str(error))
     state = name + _visible_state(function, depth=5)
     _WRAPPERS[state] = number = _WRAPPERS.get(state, 0) + 1
-    return name, f"{state} {number}"
+    return name, f"{program}{state} {number}"
+
+
+def _require_one_module_name(function: Any, inner: FunctionType) -> None:
+    """Refuse a function of a module with two names, which would not see each other's invalidations."""
+    names, module = inner.__globals__, module_name(inner.__module__)
+    what, advice = f"the module of {function!r} has two names", "give memoize a `name`, or "
+    if runs_by_path_in_package(names):
+        advice += f"run the program as `python -m PACKAGE.{module}`"
+        raise InvalidRequest(f"{what}: it runs by its path, and lies in a package", advice=advice)
+    if (file := names.get("__file__")) and (first := _MODULES.setdefault(file, module)) != module:
+        raise InvalidRequest(f"{what}, {first} and {module}", advice=advice + "import it by one of them")
+
+
+def _program(inner: FunctionType) -> str:
+    """Return a digest of the source if the function is in a main module outside a package. Others need none."""
+    if inner.__module__ not in MAIN_MODULES or "." in module_name(inner.__module__):
+        return ""
+    code = inner.__code__
+    source = "".join(linecache.getlines(code.co_filename, inner.__globals__))  # `python -c` has none
+    constants = [text_of(one) for one in code.co_consts]
+    return blake2b(ascii(source or (code.co_code, code.co_names, constants)).encode(), digest_size=12).hexdigest()
 
 
 def _visible_state(value: Any, depth: int) -> str:

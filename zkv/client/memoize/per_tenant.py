@@ -4,24 +4,26 @@ Each use takes the current tenant at once, also if it is awaited later.
 """
 
 from collections.abc import Callable, Coroutine
-from functools import wraps
+from functools import partial, wraps
 from typing import Any, Generic, ParamSpec, TypeVar, cast
 
 from zkv.client.app_connections import AppConnection, AsyncAppConnection
+from zkv.client.memoize.enclosing import ENCLOSING, report_failure
 from zkv.client.memoize.memoized import AsyncMemoized, Memoized, MemoizedTransaction, _Function
 from zkv.client.runners import run, run_async
-from zkv.client.tenants.context import current_tenant
+from zkv.client.tenants.context import current_tenant, no_tenant, tenant_if_set
 from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.client.unawaited_writes import mark_as_async
 from zkv.core.apps.memoize.entry import Hit, MemoEntry
-from zkv.core.apps.memoize.groups import Keys, StoredRows, read_rows
-from zkv.core.apps.memoize.tenants import TenantResults
+from zkv.core.apps.memoize.sources import Keys, StoredRows, read_rows
+from zkv.core.apps.memoize.tenants import TenantResults, in_all_tenants
 from zkv.core.apps.tenants.tenant import Found, Outdated
 from zkv.core.client import operations as ops
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.core.formats import apps, tenants
 from zkv.core.shard.key_layout import unpack_row_with_ttl
+from zkv.errors import InvalidRequest
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -51,12 +53,13 @@ class _Attempt(_Function[P, R]):
         """Return what `_Function._read` would."""
         self._results.confirm(self._row, rows)
         row = rows[keys[0]]
-        return rows if keys[1:] else row and unpack_row_with_ttl(row)[0].value
+        return rows if keys[1:] or ENCLOSING.get() else row and unpack_row_with_ttl(row)[0].value
 
     def _found(self, own: Keys, groups: Keys, read: Any, form: str, taken: bytes) -> Hit[R] | MemoEntry[R] | None:
         entry = super()._found(own, groups, read, form, taken)
         if isinstance(entry, MemoEntry):
-            entry.send_result = lambda put: self._results.store(self._row, put)
+            entry.send_result = partial(self._results.store, self._row, needs_version=bool(ENCLOSING.get()))
+            entry.tenant_key = self._results.tenant.key
         return entry
 
 
@@ -96,13 +99,24 @@ class _PerTenant(_Function[P, R]):
         tenant = current_tenant(self._keys.app, f"the cached function {self._keys.name}")
         return TenantResults(tenant, cast("AppConnection | AsyncAppConnection", self._client).known_tenants)
 
-    def _invalidate(self, results: TenantResults, /, *args: object, **kwargs: object) -> Steps[None]:
-        return results.delete(tuple(self._keys.to_invalidate(args, kwargs)))
+    def _invalidate(self, /, *args: object, **kwargs: object) -> Steps[None]:
+        return self._current().delete(tuple(self._keys.to_invalidate(args, kwargs)))
 
-    def _invalidate_group(self, results: TenantResults, value: object) -> Steps[None]:
-        return results.delete((self._groups.of_group(value),))
+    def _invalidate_group(self, value: object) -> Steps[None]:
+        return self._current().delete((self._groups.of_group(value),))
 
-    def _invalidate_all(self, results: TenantResults) -> Steps[None]:
+    def _invalidate_all(self, *, all_tenants: bool | None = None) -> Steps[None]:
+        app = self._keys.app
+        if not isinstance(all_tenants, bool | None):
+            raise InvalidRequest(f"all_tenants must be True or False, not {all_tenants!r}")
+        if all_tenants:
+            return in_all_tenants(app, self._invalidate_all_in)
+        if tenant_if_set(app) is None:
+            what = no_tenant(app, f"the cached function {self._keys.name}").what
+            raise InvalidRequest(what, advice="use `with app.tenant(name):`, or `invalidate_all(all_tenants=True)`")
+        return self._invalidate_all_in(self._current())
+
+    def _invalidate_all_in(self, results: TenantResults) -> Steps[None]:
         if self._groups.of_function:
             return results.delete(self._groups.of_function)
         return results.delete_all(self._keys.prefix, self._keys.is_of_call)
@@ -112,7 +126,7 @@ def _blocking(public: Callable[..., Any], steps: Callable[..., Steps[None]]) -> 
     @wraps(public)
     def method(self: _PerTenant[..., Any], /, *args: Any, **kwargs: Any) -> None:
         refuse_plain_write(self._client.ask)
-        run(self._client.ask, steps(self, self._current(), *args, **kwargs))
+        run(self._client.ask, steps(self, *args, **kwargs))
 
     return method
 
@@ -125,7 +139,7 @@ async def _write(function: _PerTenant[..., Any], steps: Steps[None]) -> None:
 def _awaited(public: Callable[..., Any], steps: Callable[..., Steps[None]]) -> Any:
     @wraps(public)
     def method(self: _PerTenant[..., Any], /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, None]:
-        return _write(self, steps(self, self._current(), *args, **kwargs))
+        return _write(self, steps(self, *args, **kwargs))
 
     mark_as_async(method)
     return method
@@ -146,6 +160,9 @@ class PerTenantMemoized(_PerTenant[P, R], Memoized[P, R]):
                 return _BlockingAttempt(self, results, found or run(self._client.ask, results.read()))(*args, **kwargs)
             except Outdated:
                 found = None
+            except BaseException:
+                report_failure()
+                raise
 
 
 class AsyncPerTenantMemoized(_PerTenant[P, R], AsyncMemoized[P, R]):
@@ -163,8 +180,11 @@ class AsyncPerTenantMemoized(_PerTenant[P, R], AsyncMemoized[P, R]):
     async def _call(self, results: TenantResults, /, *args: P.args, **kwargs: P.kwargs) -> R:
         found = results.cached()
         while True:
-            found = found or await run_async(self._client.ask, results.read())
             try:
+                found = found or await run_async(self._client.ask, results.read())
                 return await _AsyncAttempt(self, results, found)(*args, **kwargs)
             except Outdated:
                 found = None
+            except BaseException:
+                report_failure()
+                raise

@@ -13,6 +13,8 @@ from typing import Any, Final, NamedTuple
 from zkv.client.memoize.forwarding import forwards_positions
 
 VARIADIC: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
+TAKEN: Final = "_taken_"  # with a number, it names an argument that a wrapper may take out of `*args`
+_TAKEN_MAX: Final = 3
 _RETRYING: Final = ("tenacity", "backoff")  # these pass the arguments on unchanged, through further functions
 _LRU_CACHE: Final = type(cache(len))
 
@@ -44,6 +46,14 @@ class Declared(NamedTuple):
         found = [inner] + [inner[:at] + inner[end + 1 :] for at in self.passed for end in range(at, required)]
         found += [[one for one in reading if one.name not in self.keywords] for reading in found]
         return [*map(Signature, found + [own[index:] + inner for index in range(self.own)])]
+
+    def shifted(self) -> list[Signature]:
+        """Return the signatures that callers see if a wrapper takes leading arguments without naming them."""
+        if self.keeps_positions:
+            return []
+        inner = self.signature.parameters.values()
+        taken = [Parameter(f"{TAKEN}{index}", Parameter.POSITIONAL_ONLY) for index in range(self.own + _TAKEN_MAX)]
+        return [Signature([*taken[:count], *inner]) for count in range(self.own + 1, len(taken) + 1)]
 
 
 def declared_by(function: Any) -> Declared:

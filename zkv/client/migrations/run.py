@@ -44,8 +44,7 @@ def migrate(
         yield from of_tenants.migrate_all()
     else:
         yield from of_tenants.migrate_one(name_text(tenant))
-    if report.tenants and not check:  # shared results and those of tenants can be computed from each other
-        yield from drop_results_of_app(app)
+    if report.tenants and not check:  # shared results can be computed from the documents of tenants
         yield from of_tenants.drop_results()
         yield from drop_results_of_app(app)
     yield from migrate_queues(tasks, report, of_tenants.names, prune=prune, with_shared=tenant is None)

@@ -8,15 +8,29 @@ is missing, expired or evicted needs no record of the invalidation. `groups` add
 A result has a label, which says what a caller must agree with beyond the key. A row with another label is *taken*.
 The caller leaves it, and uses a second row with the taken one as a generation. So the two labels do not evict each
 other, and the deletion of the first row invalidates both.
+
+A derived result (see `sources`) has the complement of its label. So a caller that cannot check sources finds it taken.
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from math import inf
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
+from zkv import limits
+from zkv.core.apps.memoize.sources import (
+    UNREADABLE,
+    Derived,
+    StoredRows,
+    decode_derived,
+    encode_derived,
+    is_token,
+    token_of_result,
+)
 from zkv.core.client import operations as ops
+from zkv.core.client.computation import Computation, Sources
+from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.lock_rules import Acquisition, LockState
 from zkv.core.client.request import KeyRequest
@@ -32,15 +46,17 @@ from zkv.errors import (
     OutOfDiskSpace,
     QuotaExceeded,
     Timeout,
+    TooLarge,
     Unavailable,
     ZkvError,
 )
 
 T = TypeVar("T")
-CLAIM: Final = b"?"  # the first byte of a row; the stamp and the owner follow
+CLAIM: Final = b"?"  # the first byte of a row; the stamp, the owner and the label follow
 _RESULT: Final = b"="  # it lies between the stamp and label, and the encoded result
 _HEAD: Final = re.compile(rb"(?:#[0-9a-f]{24})*(~[0-9a-f]{24})=")  # of a result: its stamp and its label
-_TOKEN: Final = re.compile(rb"#[0-9a-f]{24}")
+_LABEL: Final = re.compile(rb"~[0-9a-f]{24}\Z")  # of a claim
+_COMPLEMENT: Final = bytes.maketrans(b"0123456789abcdef", b"89abcdef01234567")
 _TRIES_MAX: Final = 10  # a caller that has failed so often to get the claim computes without it
 _CLAIMS_MAX: Final = 3  # after so many without a result, a caller stops waiting, or all callers would run one by one
 _LEASE_S_MIN: Final = 0.1
@@ -79,20 +95,22 @@ def label_in(row: bytes) -> bytes | None:
     return None if head is None else head[1]
 
 
-def is_token(row: bytes) -> bool:
-    """Whether this is the row of a generation."""
-    return _TOKEN.fullmatch(row) is not None
+def derived_in(row: bytes, stamp: bytes, label: bytes) -> Derived | None:
+    """Return the derived result in a row, or None. It can be outdated."""
+    head = stamp + label.translate(_COMPLEMENT) + _RESULT
+    return decode_derived(row[len(head) :]) if row.startswith(head) else None
 
 
 def is_taken(row: bytes, label: bytes) -> bool:
     """Whether a call's row has what other callers need: a result with another label, or a generation."""
-    return label_in(row) not in (None, label) or is_token(row)
+    return label_in(row) not in (None, label, label.translate(_COMPLEMENT)) or is_token(row)
 
 
 class MemoEntry(LockState, Generic[T]):
     """One call that has found no result. It runs `find`. Without a hit, it computes, runs `store`, and then `leave`.
 
-    If `find` sets `is_taken`, the call begins again with its second row.
+    If `find` sets `is_taken`, the call begins again with its second row. Otherwise, a computation that has used the
+    result must `use` this entry. `sources` then has the rows on which it depends, or None if the result is not stored.
     """
 
     def __init__(
@@ -102,7 +120,13 @@ class MemoEntry(LockState, Generic[T]):
         self.call = Acquisition()
         self.refusal: ZkvError | None = None  # why the claim or the result was not stored
         self.is_taken = False
-        self.send_result: Callable[[KeyRequest[int]], Steps[object]] = result_of
+        self.send_result: Callable[[KeyRequest[int]], Steps[int]] = result_of  # it gives the version, or 0
+        self.tenant_key = b""  # of the tenant row that each call reads anyway, and that needs to be no source
+        self.computation = Computation()
+        self.sources: Sources | None = None
+        self.derived: Derived | None = None  # what the caller's own first read has found
+        self._outdated: Derived | None = None
+        self._used: Sources | None = None  # by the computation, once it has ended
         self._codec = codec
         self._label = label
         self._policy = policy
@@ -119,12 +143,12 @@ class MemoEntry(LockState, Generic[T]):
         while not (self.call.is_abandoned or self.is_held) and tries < _TRIES_MAX:
             row = None if was_absent else (yield from self._read(owner))
             was_absent = False  # the claim itself requires that there is no row
-            if row is not None and (hit := hit_in(self._codec, self.name, row.value, self._stamp, self._label)):
+            if row is not None and (hit := (yield from self._hit(row))):
                 return hit
             if row is not None and is_taken(row.value, self._label):
                 self.is_taken = True
                 break
-            if row is not None and row.value.startswith(CLAIM + self._stamp):
+            if row is not None and self._is_worth_waiting(row.value):
                 seen.add(row.version)
                 if len(seen) > _CLAIMS_MAX:
                     break
@@ -138,16 +162,36 @@ class MemoEntry(LockState, Generic[T]):
                 break
         return None
 
+    def derived_hit(self, derived: Derived, answers: Sequence[StoredRows]) -> Hit[T] | None:
+        """Return a derived result of this call if the answers to its `reads` show that it is current."""
+        self._used = derived.current_sources(self.name, answers)
+        if self._used is not None:
+            with suppress(CodecError):
+                return Hit(self._codec.decode(self.name, derived.data))
+        self._outdated = derived
+        return None
+
+    def is_same_call(self, other: "MemoEntry[Any]") -> bool:
+        """Whether another entry has the same row."""
+        return self.name == other.name and self._table == other._table
+
+    def use(self, inner: "MemoEntry[Any]") -> None:
+        """Record that the computation has used the result of another call in the same cluster."""
+        is_covered = inner.sources is None and self.is_same_call(inner)  # by the own claim
+        self.computation.rely_on(inner._used if is_covered else inner.sources)
+
     def store(self, result: T) -> Steps[T]:
         """Replace the claim, if it still stands, with the result. Return the result as a hit would return it."""
+        self._used = used = self.computation.end()
         data = self._codec.encode(self.name, result)
         decoded = self._codec.decode(self.name, data)
-        if self.is_held:
-            value, ttl_s = self._stamp + self._label + _RESULT + data, self._policy.ttl_s
+        if self.is_held and used is not None:
+            used.pop((self._table, self.tenant_key), None)
             try:
+                value, ttl_s = self._row_with(data, used), self._policy.ttl_s
                 put = ops.put(self.name, value, table=self._table, if_version=self._held(), ttl_s=ttl_s)
                 with suppress(ConditionFailed):
-                    yield from self.send_result(put)
+                    self._set_sources(Row((yield from self.send_result(put)), value), used)
                 self.token = None
             except NoSuchTenant:
                 raise
@@ -160,6 +204,37 @@ class MemoEntry(LockState, Generic[T]):
         with suppress(ZkvError):
             yield from super().release()
 
+    def _is_worth_waiting(self, row: bytes) -> bool:
+        """Whether this is a claim that can be current. That of another label can have other generations."""
+        if not row.startswith(CLAIM):
+            return False
+        label = _LABEL.search(row)
+        return row.startswith(CLAIM + self._stamp) or (label is not None and label[0] != self._label)
+
+    def _row_with(self, data: bytes, used: Sources) -> bytes:
+        if not used:
+            return self._stamp + self._label + _RESULT + data
+        if len(used) > limits.CACHE_SOURCES_MAX:
+            what = f"it depends on more than {limits.CACHE_SOURCES_MAX} cached results, groups and tenants"
+            raise TooLarge(what, advice="read the data itself, without the inner cached function")
+        return self._stamp + self._label.translate(_COMPLEMENT) + _RESULT + encode_derived(self.name, used, data)
+
+    def _hit(self, row: Row) -> Steps[Hit[T] | None]:
+        hit, self._used = hit_in(self._codec, self.name, row.value, self._stamp, self._label), {}
+        if hit is None and (derived := derived_in(row.value, self._stamp, self._label)) and derived != self._outdated:
+            with suppress(*UNREADABLE):
+                hit = self.derived_hit(derived, (yield from concurrently([*map(result_of, derived.reads())])))
+        if hit is not None:
+            self._set_sources(row, self._used)
+        return hit
+
+    def _set_sources(self, row: Row, used: Sources) -> None:
+        if row.version:
+            self.sources = used | self._generation_sources() | {(self._table, self.name): token_of_result(row)}
+
+    def _generation_sources(self) -> Sources:
+        return {}
+
     def _read(self, owner: bytes) -> Steps[Row | None]:
         entry = yield from result_of(ops.get_entry(self.name, table=self._table))
         return None if entry is None else Row(entry.version, entry.value)
@@ -167,7 +242,7 @@ class MemoEntry(LockState, Generic[T]):
     def _claim(self, owner: bytes, row: Row | None) -> Steps[None]:
         """Try once to write the claim in place of this row, which is of no use. `is_held` shows the outcome."""
         self._replaced_version = 0 if row is None else row.version
-        yield from self.acquire(CLAIM + self._stamp + owner, 0)
+        yield from self.acquire(CLAIM + self._stamp + owner + self._label, 0)
 
     def _wait_for_change(self, version: int, end_ms: float) -> Steps[None]:
         left_s = (end_ms - self._clock()) / 1_000

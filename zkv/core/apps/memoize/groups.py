@@ -17,53 +17,44 @@ of another call. Its token is then a digest of its version and value, so it also
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from hashlib import blake2b
 from math import inf
-from typing import Final, TypeAlias, TypeVar
+from typing import TypeVar
 
 from zkv import limits
-from zkv.core.apps.memoize.entry import CLAIM, Hit, MemoEntry, MemoPolicy, hit_in, is_token, label_in
+from zkv.core.apps.memoize.entry import CLAIM, Hit, MemoEntry, MemoPolicy, hit_in, label_in
+from zkv.core.apps.memoize.sources import Keys, StoredRows, is_token, read_rows, token_of, token_of_result
 from zkv.core.client import operations as ops
+from zkv.core.client.computation import Sources
 from zkv.core.client.concurrent_steps import concurrently
-from zkv.core.client.request import READ, WITH_TTL, KeyRequest
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.tables import TableCodec
-from zkv.core.shard.commands import OPERATION_BYTES
 from zkv.core.shard.key_layout import Row, unpack_row_with_ttl
 from zkv.errors import ConditionFailed, ZkvError
 
 T = TypeVar("T")
-Keys: TypeAlias = tuple[bytes, ...]  # of a call's row, and then of its generations
-StoredRows: TypeAlias = dict[bytes, bytes | None]  # by key, each with its version and remaining time
-_TOKEN: Final = b"#"  # the first byte of a token, so a function without groups sees no result in a stamped row
-_DIGEST_BYTES: Final = 12
-
-
-def read_rows(table: str, keys: Keys) -> KeyRequest[StoredRows]:
-    """Return the request that reads a call's row and its generations. They need not be of one moment."""
-    size = (len(keys[0]) + OPERATION_BYTES) * len(keys)
-    return KeyRequest(READ, table, WITH_TTL, keys, lambda rows, _reply: list(rows), size, single=False)
 
 
 def current_hit(codec: TableCodec[T], keys: Keys, rows: StoredRows, label: bytes) -> Hit[T] | None:
-    """Return the call's result if its stamp is that of the generations, or else None."""
+    """Return the call's result if its stamp is that of the generations and it is not derived, or else None."""
+    if (stamp := stamp_in(keys, rows)) is None or (stored := rows[keys[0]]) is None:
+        return None
+    return hit_in(codec, keys[0], unpack_row_with_ttl(stored)[0].value, stamp, label)
+
+
+def stamp_in(keys: Keys, rows: StoredRows) -> bytes | None:
+    """Return the tokens of a call's generations, or None if one is missing."""
     stamp = b""
     for key in keys[1:]:
         if (generation := rows[key]) is None or (token := _token_in(unpack_row_with_ttl(generation)[0])) is None:
             return None
         stamp += token
-    stored = rows[keys[0]]
-    return None if stored is None else hit_in(codec, keys[0], unpack_row_with_ttl(stored)[0].value, stamp, label)
+    return stamp
 
 
 def _token_in(row: Row) -> bytes | None:
     if is_token(row.value):
         return row.value
-    return None if label_in(row.value) is None else _token_of(b"%d %b" % (row.version, row.value))
-
-
-def _token_of(unique: bytes) -> bytes:
-    return _TOKEN + blake2b(unique, digest_size=_DIGEST_BYTES).hexdigest().encode()
+    return None if label_in(row.value) is None else token_of_result(row)
 
 
 @dataclass(slots=True)
@@ -78,7 +69,7 @@ class _Generation:
 
 
 class GroupedEntry(MemoEntry[T]):
-    """A `MemoEntry` of a function with groups. `rows` is what this call has read with `read_rows`.
+    """A `MemoEntry` with any number of generations. `rows` is what this call has read with `read_rows`.
 
     `taken` is the call's own row, if it uses its second one. It lets that row expire, and can then have it back.
     """
@@ -116,10 +107,13 @@ class GroupedEntry(MemoEntry[T]):
         stored = rows[self.name]
         return None if stored is None else unpack_row_with_ttl(stored)[0]
 
+    def _generation_sources(self) -> Sources:
+        return {(self._table, one.key): one.token for one in self._generations}
+
     def _generation(self, key: bytes, stored: bytes | None, owner: bytes) -> _Generation:
         row, left_ms = (None, 0) if stored is None else unpack_row_with_ttl(stored)
         if row is None or (token := _token_in(row)) is None:
-            proposed = _token_of(b"%d %b %b" % (self._reads, owner, key))
+            proposed = token_of(b"%d %b %b" % (self._reads, owner, key))
             return _Generation(key, proposed, replaces=row.version if row else None)
         may_extend = key != self._taken and is_token(row.value)  # a result must not outlast its TTL
         return _Generation(key, token, row.version, self._clock() + (left_ms or 0) if may_extend else inf)

@@ -6,19 +6,22 @@ deleted together with the tenant row (rule 109). Claims and generations hold no 
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import TypeVar
 
 from zkv.core.apps.memoize.deletion import drop_results
-from zkv.core.apps.memoize.groups import Keys, StoredRows
+from zkv.core.apps.memoize.sources import Keys, StoredRows
+from zkv.core.apps.tenants import directory
 from zkv.core.apps.tenants.tenant import Found, KnownTenants, Outdated, Tenant
 from zkv.core.client import operations as ops
 from zkv.core.client.request import KeyRequest
-from zkv.core.client.steps import Steps
+from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.transaction import TransactionBuffer, commit_request
 from zkv.core.formats import apps, tenants
 from zkv.core.shard.commands import Delete
 from zkv.core.shard.key_layout import unpack_row_with_ttl
-from zkv.errors import Conflict
+from zkv.errors import Conflict, NoSuchTenant
+
+T = TypeVar("T")
 
 
 class TenantResults:
@@ -47,12 +50,13 @@ class TenantResults:
             raise Outdated
         self.tenant.bind(found.record.id)
 
-    def store(self, found: Found, put: KeyRequest[int]) -> Steps[None]:
-        """Send the write of a result. Raises NoSuchTenant if the tenant has ended during the computation."""
-        with suppress(Conflict):
-            yield commit_request([(apps.TABLE, found.check)], [(apps.TABLE, ops.operation_of(put))])
-            return
-        yield from self._between_reads(lambda _: _sent(put))
+    def store(self, found: Found, put: KeyRequest[int], *, needs_version: bool) -> Steps[int]:
+        """Send the write of a result, and return its version or 0. Raises NoSuchTenant if the tenant has ended."""
+        if not needs_version:
+            with suppress(Conflict):
+                yield commit_request([(apps.TABLE, found.check)], [(apps.TABLE, ops.operation_of(put))])
+                return 0
+        return (yield from self._between_reads(lambda _: result_of(put)))
 
     def delete(self, keys: Keys) -> Steps[None]:
         """Delete rows. Raises NoSuchTenant."""
@@ -64,7 +68,7 @@ class TenantResults:
             self.tenant.bind(found.record.id)
             return
         yield from self._between_reads(
-            lambda now: _sent(ops.mdelete([self.key(now, key) for key in keys], table=apps.TABLE))
+            lambda now: result_of(ops.mdelete([self.key(now, key) for key in keys], table=apps.TABLE))
         )
 
     def delete_at_commit(self, transaction: TransactionBuffer, keys: Keys) -> None:
@@ -91,14 +95,18 @@ class TenantResults:
     def _deletions(self, found: Found, keys: Keys) -> Sequence[Delete]:
         return [Delete(self.key(found, key)) for key in keys]
 
-    def _between_reads(self, write: Callable[[Found], Steps[None]]) -> Steps[None]:
+    def _between_reads(self, write: Callable[[Found], Steps[T]]) -> Steps[T]:
         """Run writes without a condition, which unlike a commit wait for the locks of transactions.
 
         If the tenant ends meanwhile, they are below an id that no reader confirms any more, and the caller learns it.
         """
-        yield from write((yield from self.read()))
+        result = yield from write((yield from self.read()))
         yield from self.read()
+        return result
 
 
-def _sent(request: KeyRequest[Any]) -> Steps[None]:
-    yield request
+def in_all_tenants(app: str, invalidate: Callable[[TenantResults], Steps[None]]) -> Steps[None]:
+    """Invalidate in each tenant. One that is created or restored meanwhile begins without results."""
+    for one in (yield from directory.listed(app)):
+        with suppress(NoSuchTenant):
+            yield from invalidate(TenantResults(Tenant(app, one.name, one.record.id), KnownTenants()))

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple, TypeVar
 
 from zkv.core.client import operations as ops
+from zkv.core.client.computation import rely_on_row
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.reads import ReadValue, read_value
 from zkv.core.client.transactions.transaction import TransactionBuffer
@@ -86,9 +87,11 @@ class Tenant:
         if not self.admits(id):
             raise self.missing(is_replaced=True).with_effect("unknown")
         self._id = id
+        rely_on_row(apps.TABLE, self.key, id)
 
     def bind_at_commit(self, transaction: TransactionBuffer, id: str) -> None:
         """Record that a transaction uses the tenant with this id, which its commit will confirm."""
+        rely_on_row(apps.TABLE, self.key, id)
         if not self.id:
             others = {one: its for one, its in self._pending.items() if one.may_have_effect or not one.is_finished}
             self._pending = {**others, transaction: id}

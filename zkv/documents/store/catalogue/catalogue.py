@@ -16,6 +16,7 @@ from contextlib import suppress
 from typing import Any, Final, cast
 
 from zkv.core.access.rules import Right
+from zkv.core.client.computation import rely_on_row
 from zkv.core.formats import apps, collection_ids, tenants
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, PutWithTtl
 from zkv.core.shard.commands import Delete, Put, PutIf
@@ -141,7 +142,12 @@ class Catalogue:
         """Return the cached collection without any request, or None if it is not cached."""
         self.authority.require(Right.READ, namespace)
         known = self._collections[namespace]
-        return known if self.tenancy.tenant is None else self.tenancy.admitted(known)
+        if self.tenancy.tenant is not None:
+            return self.tenancy.admitted(known)
+        if tenants.SEPARATOR in namespace.database and known and (named := tenants.tenant_of(namespace.database)):
+            # The caller has named a tenant's database. No `Tenant` is bound, which would tell a cached function.
+            rely_on_row(apps.TABLE, tenants.row_key(*named), collection_ids.tenant_id_in(known.id))
+        return known
 
     def name_of(self, key: bytes) -> Namespace | None:
         """Return the name of the cached collection to which the row with this key belongs, or else None."""

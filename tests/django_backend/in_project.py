@@ -49,6 +49,12 @@ def sent() -> Iterator[list[str]]:
         signal.disconnect(receive, sender=TaskBackend)
 
 
+def test_the_function_of_a_transaction_cannot_queue_a_job() -> None:
+    with pytest.raises(zkv.InvalidRequest, match="outside_transaction"):
+        app.transact(lambda _: tasks.echo.enqueue())
+    assert run_jobs(app) == 0
+
+
 def test_a_result_follows_its_job(sent: list[str]) -> None:
     result = tasks.echo.enqueue((1, 2**70), mark_safe("<b>"), call={1: None})
     assert (read(result), result.status, result.attempts) == (result, "READY", 0)

@@ -39,6 +39,7 @@ _UNCITED_PROMISES = (
     "tests/client/test_descriptor_limit.py",
     "tests/client/test_verbs.py",
     "tests/cluster/test_app.py",
+    "tests/cluster/test_plain_writes.py",
     "tests/cluster/test_within.py",
     "tests/conformance/test_client_guards.py",
     "tests/conformance/test_clients.py",

@@ -10,8 +10,11 @@ from typing import Any, Final, get_origin
 
 import msgspec
 
-from zkv.client.models.shapes import is_pydantic
-from zkv.core.client.codecs.validation import Check, validation_error, validator_of
+from zkv.client.models.libraries import CoreSchema
+from zkv.client.models.shapes import Refused, fields_in, is_pydantic
+from zkv.core.client.codecs.types import require_new_pydantic
+from zkv.core.client.codecs.validation import Check, declared_parts, reachable, validation_error, validator_of
+from zkv.errors import InvalidRequest
 
 STORED_AS_TEXT: Final = (PurePath, IPv4Address, IPv6Address, IPv4Network, IPv6Network)
 
@@ -31,7 +34,7 @@ def build(kind: Any, plain: Any) -> Any:
 
 def builder(kind: Any) -> Callable[[Any], Any]:
     """Return `build` for this type."""
-    return partial(_validated, _adapter(kind).validator) if is_pydantic(kind) else partial(build, kind)
+    return _pydantic_builder(kind) if is_pydantic(kind) else partial(build, kind)
 
 
 def _unknown_to_msgspec(kind: Any, plain: Any) -> Any:
@@ -45,12 +48,37 @@ def _unknown_to_msgspec(kind: Any, plain: Any) -> Any:
 
 def by_pydantic(kind: Any, plain: Any) -> Any:
     """Validate a value. The mode is never strict, because BSON has arrays for sets and tuples, and text for URLs."""
-    return _validated(_adapter(kind), plain)
+    return _pydantic_builder(kind)(plain)
 
 
-def _validated(validator: Any, plain: Any) -> Any:
+@lru_cache(256)
+def _pydantic_builder(kind: Any) -> Callable[[Any], Any]:
+    require_new_pydantic()
+    adapter = import_module("pydantic").TypeAdapter(kind)
+    adapter.rebuild()  # it is not built yet if its configuration defers that
+    by_name = list(CoreSchema(adapter.core_schema).fields_by_name())
+    for name in (name for name, is_reached in by_name if not is_reached):
+        what = f"pydantic would miss the stored `{name}`, which has an alias below an `__init__` or a wrap validator"
+        raise Refused(what, "set `validate_by_name=True` in the configuration of the field's class")
+    return partial(_validated, adapter.validator, True if by_name else None)
+
+
+@lru_cache(256)
+def require_loadable(model: Any) -> None:
+    """Raise InvalidRequest if a read could differ from the library's own. A forward reference waits for its use."""
     try:
-        return validator.validate_python(plain, strict=False, by_name=True, by_alias=False)
+        for part in filter(is_pydantic, reachable(model, declared_parts)):
+            require_new_pydantic()
+            if getattr(part, "__pydantic_complete__", False):
+                fields_in(part)
+                _pydantic_builder(part)
+    except Refused as error:
+        raise InvalidRequest(f"{model.__name__} cannot be a model: {error}", advice=error.advice) from None
+
+
+def _validated(validator: Any, by_name: bool | None, plain: Any) -> Any:
+    try:
+        return validator.validate_python(plain, strict=False, by_name=by_name)
     except import_module("pydantic").ValidationError as error:  # its text quotes the value, which can be private
         raise ValueError(str(validation_error(error))) from None
 
@@ -66,4 +94,3 @@ def by_either_library(kind: Any, plain: Any) -> Any:
 
 
 _validator: Final[Callable[[Any], Check | None]] = lru_cache(256)(validator_of)
-_adapter: Final[Callable[[Any], Any]] = lru_cache(256)(lambda kind: import_module("pydantic").TypeAdapter(kind))

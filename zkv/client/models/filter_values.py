@@ -16,7 +16,17 @@ import msgspec
 from bson import Binary, DatetimeMS, Decimal128, MaxKey, MinKey, ObjectId, Regex
 
 from zkv.client.models.building import STORED_AS_TEXT
-from zkv.client.models.shapes import Field, Refused, Shape, fields_in, is_array, is_model, is_root_model, is_url
+from zkv.client.models.shapes import (
+    Field,
+    Refused,
+    Shape,
+    class_of,
+    fields_in,
+    is_array,
+    is_model,
+    is_root_model,
+    is_url,
+)
 from zkv.client.models.text_forms import is_stored_as_text
 from zkv.client.models.values import parsed
 
@@ -140,7 +150,7 @@ def can_be_none(shape: Shape, names: Sequence[str]) -> bool:
 
 def _may_lack(kind: Any, field: Field) -> bool:
     """Whether a field is optional, has a default factory, or has the default None against its annotation."""
-    if field.name in getattr(kind, "__optional_keys__", ()) or msgspec.UnsetType in get_args(
+    if field.name in getattr(class_of(kind), "__optional_keys__", ()) or msgspec.UnsetType in get_args(
         *field.shape.annotations[:1]
     ):
         return True

@@ -20,7 +20,7 @@ from bson import Binary, Decimal128, Int64, ObjectId
 from bson.binary import UUID_SUBTYPE
 
 from zkv.client.models.dict_keys import changed_keys, read_key
-from zkv.client.models.shapes import ANY, Field, Shape, fields_in, has_hooks, is_array, is_model
+from zkv.client.models.shapes import ANY, Field, Shape, fields_in, has_fields, has_hooks, is_array, is_model
 from zkv.client.models.text_forms import changed_texts, is_stored_as_text
 from zkv.client.models.values import Values
 from zkv.documents.values import MISSING, sort_key
@@ -42,7 +42,7 @@ def stored_types(shape: Shape, values: Values) -> set[type] | None:
     for kind, _ in shape.options:
         if kind is Literal or issubclass(kind, Enum):
             continue
-        if kind in shape.models or issubclass(kind, Mapping):
+        if has_fields(kind) or issubclass(kind, Mapping):
             found.add(dict)
         elif is_array(kind):
             found.add(list)

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from functools import cached_property, lru_cache
 from importlib import import_module
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, get_origin
 from uuid import UUID
 
 from bson import ObjectId
@@ -30,12 +30,46 @@ _NOT_OF_READS: Final = frozenset(
 ) | {"default", "config", "function", "members", "expected", "custom_error_context"}
 
 
-class ModelSchema:
+class CoreSchema:
+    """The core schema of any type."""
+
+    def __init__(self, top: Schema) -> None:
+        self._top = top
+        self._definitions = {one["ref"]: one for one in top.get("definitions", ())}
+
+    def fields_by_name(self) -> Iterator[tuple[str, bool]]:
+        """Yield the fields that pydantic finds only with `by_name=True`, and whether that option reaches each.
+
+        Those have only an `AliasPath`, or an alias in a class that is not pydantic's, which is stored without aliases.
+        An own `__init__` validates without the option, and so does the handler of a wrap validator before 2.14.
+        """
+        seen, pending = set(), [(self._top, self._top, True)]
+        while pending:
+            node, owner, is_reached = pending.pop()
+            if (id(node), is_reached) in seen:
+                continue
+            seen.add((id(node), is_reached))
+            owner = node if node["type"] in ("model", "dataclass", "typed-dict") else owner
+            is_reached = is_reached and not node.get("custom_init") and node["type"] != "function-wrap"
+            pending += [(part, owner, is_reached) for part in self._parts(node)]
+            for name, field in _fields_of(node).items():
+                paths = _lookups(name, field, owner.get("config", {}))
+                if not (1 in map(len, paths) if hasattr(owner.get("cls"), "__pydantic_fields__") else [name] in paths):
+                    yield name, is_reached
+
+    def _parts(self, node: Schema) -> Iterator[Schema]:
+        if node["type"] == "definition-ref":
+            yield self._definitions[node["schema_ref"]]
+        else:
+            yield from _nodes_in([one for name, one in node.items() if name not in (*_NOT_OF_READS, "definitions")])
+
+
+class ModelSchema(CoreSchema):
     """The core schema of a pydantic model or dataclass."""
 
     def __init__(self, kind: Any) -> None:
         node = dict(kind.__pydantic_core_schema__)
-        self._definitions = {one["ref"]: one for one in node.get("definitions", ())}
+        super().__init__(node)
         self.config: dict[str, Any] = {}
         self.converts = False  # users' code gets the whole stored object
         while not (node["type"] in ("model-fields", "dataclass-args") or node.get("root_model")):
@@ -46,8 +80,11 @@ class ModelSchema:
                 self.converts = True
                 break
             node = dict(inner)
-        fields = node.get("fields", {})
-        self._fields = fields if isinstance(fields, dict) else {one["name"]: one for one in fields}
+        self._fields = _fields_of(node)
+
+    def lookups(self, name: str) -> list[list[Any]]:
+        """List the paths in the input at which pydantic seeks a field, in its order."""
+        return _lookups(name, self._fields.get(name, {}), self.config)
 
     def field(self, name: str) -> "FieldSchema":
         """Return the part for the field with this name in Python."""
@@ -64,14 +101,8 @@ class ModelSchema:
         for part in parts:
             yield from self._within(part, seen)
 
-    def _parts(self, node: Schema) -> Iterator[Schema]:
-        if node["type"] == "definition-ref":
-            yield self._definitions[node["schema_ref"]]
-        else:
-            yield from _nodes_in([one for name, one in node.items() if name not in (*_NOT_OF_READS, "definitions")])
 
-
-schema_of: Final = lru_cache(1_024)(ModelSchema)
+schema_of: Final = lru_cache(1_024)(lambda kind: ModelSchema(get_origin(kind) or kind))
 
 
 class FieldSchema:
@@ -92,6 +123,19 @@ class FieldSchema:
         core = import_module("pydantic_core")
         validators = [core.SchemaValidator(one, self._config) for leaf in self._leaves for one in _by_class(leaf)]
         return frozenset(rank for rank in SAMPLES for one in validators if _may_accept(one, rank))
+
+
+def _fields_of(node: Schema) -> dict[str, Schema]:
+    fields = node["fields"] if node["type"] in ("model-fields", "dataclass-args", "typed-dict") else {}
+    return fields if isinstance(fields, dict) else {one["name"]: one for one in fields}
+
+
+def _lookups(name: str, field: Schema, config: Schema) -> list[list[Any]]:
+    alias = field.get("validation_alias")
+    if alias is None or not config.get("validate_by_alias", True):
+        return [[name]]
+    paths = [[alias]] if isinstance(alias, str) else alias if isinstance(alias[0], list) else [alias]
+    return [*paths, [name]] if config.get("validate_by_name") else paths
 
 
 def _may_accept(validator: Any, rank: int) -> bool:

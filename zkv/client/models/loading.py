@@ -9,6 +9,7 @@ import dataclasses
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
+from enum import Enum
 from functools import lru_cache, partial
 from typing import Any, Final, NamedTuple, TypeAlias
 from uuid import UUID
@@ -18,7 +19,7 @@ from bson import Binary, Decimal128, Int64
 from bson.binary import UUID_SUBTYPE
 
 from zkv.client.models.building import build
-from zkv.client.models.shapes import ANY, Refused, Shape, fields_in, is_pydantic
+from zkv.client.models.shapes import ANY, Field, Refused, Shape, class_of, converts_objects, fields_in, is_pydantic
 from zkv.documents.values.decimals import as_decimal
 from zkv.documents.values.order import sort_key
 
@@ -27,13 +28,31 @@ _PLANS_MAX: Final = 1_024  # of one model; optional and extra fields can make an
 _MIDNIGHT: Final = time()
 
 
-class Loader:
-    """Loads the values of all collections with equal options. `store` gives the BSON value of an enum or a literal."""
+class Unsteady(Exception):
+    """An object lacks the named field, whose default factory may give another value at each read."""
 
-    def __init__(self, is_naive: bool, store: Callable[[Any], Any]) -> None:
-        self._is_naive, self._store = is_naive, store
+
+class Loader:
+    """Loads the values of all collections with equal options. `store` gives the BSON value of an enum or a literal.
+
+    `is_wary`: it raises Unsteady where that applies. `in_pydantic`: it loads the values within a class of pydantic.
+    """
+
+    def __init__(
+        self, is_naive: bool, store: Callable[[Any], Any], is_wary: bool = False, in_pydantic: bool = False
+    ) -> None:
+        self._is_naive, self._store, self.is_wary, self._in_pydantic = is_naive, store, is_wary, in_pydantic
         self.of_model: Callable[[Any], ObjectLoader] = lru_cache(1_024)(partial(ObjectLoader, self))
         self.of_documents: Callable[[Any, str], ObjectLoader] = lru_cache(1_024)(partial(ObjectLoader, self))
+
+    def wary(self) -> "Loader":
+        """Return the loader for the models that a caller gets."""
+        return _variant(self._is_naive, self._store, True, False)
+
+    def within(self, kind: Any) -> "Loader":
+        """Return the loader for the fields of a model."""
+        in_pydantic = is_pydantic(kind) or (self._in_pydantic and not issubclass(class_of(kind), msgspec.Struct))
+        return _variant(self._is_naive, self._store, self.is_wary, in_pydantic)
 
     def load(self, stored: Any, shape: Shape) -> Any:
         """Load a single value."""
@@ -83,7 +102,8 @@ class Loader:
     def _of_nested(self, kind: Any) -> Callable[[Any], Any]:
         load = self.of_model(kind).load
         # The library of the enclosing model may not know these classes, or not run their validators.
-        if issubclass(kind, msgspec.Struct) or (is_pydantic(kind) and dataclasses.is_dataclass(kind)):
+        is_for_pydantic = is_pydantic(kind) and dataclasses.is_dataclass(class_of(kind))
+        if issubclass(class_of(kind), msgspec.Struct) or (is_for_pydantic and not self._in_pydantic):
             return lambda stored: build(kind, load(stored))
         return load
 
@@ -93,6 +113,9 @@ class Loader:
         tags = [one for one in fields if one.shape.choices and stored.get(one.stored) is not None]
         wrong = sum(load(one.stored, stored[one.stored]) not in one.shape.choices for one in tags)
         return wrong, len(stored.keys() ^ {one.stored for one in fields})
+
+
+_variant: Final = lru_cache(256)(Loader)
 
 
 class _Plan(NamedTuple):
@@ -110,9 +133,17 @@ class ObjectLoader:
     """
 
     def __init__(self, loader: Loader, kind: Any, id_name: str | None = None) -> None:
-        self._name, self._id_name = kind.__name__, id_name
+        self._name, self._id_name, loader = kind.__name__, id_name, loader.within(kind)
+        self._factories = [one for one in fields_in(kind) if loader.is_wary and not one.is_constant]
         self._fields = {one.stored: one for one in fields_in(kind)}
         self._converters = {name: _ByClass(loader, one.shape) for name, one in self._fields.items()}
+        self._raw_enums = {  # a validator gets their stored text, and pydantic then finds the member
+            one.stored
+            for one in fields_in(kind)
+            if (one.converts or converts_objects(kind))
+            and issubclass(one.shape.only, Enum)
+            and all(type(member.value) is str for member in one.shape.choices)
+        }
         self._of_unknown = _ByClass(loader, ANY)
         self._own_names = {
             old: one.stored for one in fields_in(kind) if one.stored != id_name for old in one.other_names
@@ -142,13 +173,17 @@ class ObjectLoader:
         own: dict[str, str | None] = {name: name for name in stored}  # the field's stored name, for each stored one
         if self._id_name is not None and "_id" in own:
             own = {name: None if name == self._id_name else name for name in stored} | {"_id": self._id_name or None}
+        for one in self._factories:
+            if one.stored not in own.values() and not one.is_required and _may_vary(one):
+                raise Unsteady(f"{self._name}.{one.name}")
         arguments = {self._fields[one].argument for one in own.values() if one in self._fields}
         names, steps = [], []
         for name, value in stored.items():
             field = self._fields.get(own[name] or "")
             names.append(field.argument if field else None if name in arguments else own[name])
             convert = (self._converters[field.stored] if field else self._of_unknown)[type(value)]
-            steps += [(names[-1], convert)] if convert and names[-1] is not None else []
+            is_raw = type(value) is str and own[name] in self._raw_enums
+            steps += [(names[-1], convert)] if convert and names[-1] is not None and not is_raw else []
         if len(self._plans) >= _PLANS_MAX:
             self._plans.clear()
         plan = self._plans[key] = _Plan(None if names == [*stored] else names, steps, None in names)
@@ -185,6 +220,15 @@ class _Choices:
         if (key := sort_key(stored)) in self._by_key:
             return self._by_key[key]
         return stored if self._otherwise is None else self._otherwise(stored)
+
+
+def _may_vary(field: Field) -> bool:
+    """Whether two calls of a default factory differ. One that takes the other fields cannot be asked here."""
+    if field.default is None:
+        return True
+    first = field.default()
+    sort_key([*range(100)])  # a clock advances meanwhile
+    return bool(first != field.default())
 
 
 def _in_utc(stored: datetime) -> datetime:

@@ -1,12 +1,13 @@
 """Reads annotations: which fields a model has, under which names they are stored, and what lies at a path."""
 
 import dataclasses
+import inspect
 from collections.abc import Callable, Collection, Iterator, Mapping
 from datetime import date, datetime
 from enum import Enum
 from functools import cached_property, lru_cache, partial
 from types import NoneType, UnionType
-from typing import Annotated, Any, Final, Literal, NamedTuple, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Literal, NamedTuple, TypeVar, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 from bson import ObjectId
@@ -83,8 +84,8 @@ class Shape:
 
     @cached_property
     def models(self) -> list[Any]:
-        """The alternatives that have named fields."""
-        return [kind for kind, _ in self.options if is_model(kind) or hasattr(kind, "__required_keys__")]
+        """The alternatives that have named fields. A generic one has its type arguments."""
+        return [kind[arguments] if arguments else kind for kind, arguments in self.options if has_fields(kind)]
 
     @cached_property
     def choices(self) -> list[Any]:
@@ -105,7 +106,7 @@ class Shape:
         for kind, arguments in self.options:
             if kind is object or getattr(kind, "model_config", {}).get("extra") == "allow":
                 found.append(Any)
-            elif _extends(kind, Mapping) and kind not in self.models:
+            elif _extends(kind, Mapping) and not has_fields(kind):
                 found.append(arguments[1] if len(arguments) == 2 else Any)
         return Shape(*found)
 
@@ -165,16 +166,24 @@ class Shape:
 ANY: Final = Shape(Any)
 
 
+def class_of(kind: Any) -> Any:
+    """Return a class without its type arguments."""
+    return kind if isinstance(kind, type) else get_origin(kind)
+
+
+def has_fields(kind: object) -> bool:
+    """Whether this is the class of a model or of a TypedDict."""
+    return is_model(kind) or hasattr(kind, "__required_keys__")
+
+
 def is_pydantic(kind: object) -> bool:
     """Whether this is the class of a pydantic model or of a pydantic dataclass."""
-    return hasattr(kind, "__pydantic_fields__")
+    return hasattr(class_of(kind), "__pydantic_fields__")
 
 
 def is_model(kind: object) -> bool:
     """Whether this is the class of a pydantic model, a dataclass or a Struct."""
-    if not isinstance(kind, type):
-        return False
-    return is_pydantic(kind) or dataclasses.is_dataclass(kind) or issubclass(kind, msgspec.Struct)
+    return is_pydantic(kind) or dataclasses.is_dataclass(class_of(kind)) or _extends(class_of(kind), msgspec.Struct)
 
 
 def is_root_model(kind: object) -> bool:
@@ -189,14 +198,16 @@ def is_url(kind: object) -> bool:
 
 def extra_of(kind: Any) -> str:
     """Return what a model does with undeclared fields: "ignore", "allow" or "forbid"."""
-    if issubclass(kind, msgspec.Struct):
+    if issubclass(kind := class_of(kind), msgspec.Struct):
         return "forbid" if kind.__struct_config__.forbid_unknown_fields else "ignore"
     return getattr(kind, "model_config", {}).get("extra") or "ignore"
 
 
 def has_hooks(kind: Any) -> bool:
     """Whether a model has code that can set any of its fields at a read."""
-    if is_pydantic(kind) and (kind.__pydantic_decorators__.model_validators or converts_objects(kind)):
+    if is_pydantic(kind := class_of(kind)) and (
+        kind.__pydantic_decorators__.model_validators or converts_objects(kind)
+    ):
         return True
     if getattr(kind, "__pydantic_post_init__", None):  # pydantic also sets it for private attributes
         return bool(kind.model_post_init.__name__ != "init_private_attributes")
@@ -209,13 +220,45 @@ def converts_objects(kind: Any) -> bool:
 
 
 def _fields(kind: Any) -> list[Field]:
+    """List the fields of a model, whose shapes have its type arguments, and those that it gives to its bases."""
+    fields = _declared_fields(own := class_of(kind))
+    for base, bound in _bindings(own, get_args(kind)):
+        names = inspect.get_annotations(base).keys() if bound else ()
+        fields = [
+            one._replace(shape=Shape(*(_bound(hint, bound) for hint in one.shape.annotations)))
+            if one.name in names
+            else one
+            for one in fields
+        ]
+    return fields
+
+
+def _bindings(kind: Any, arguments: tuple[Any, ...]) -> Iterator[tuple[type, dict[Any, Any]]]:
+    """Yield a class and its bases, each with the types for its parameters."""
+    bound = dict(zip(getattr(kind, "__parameters__", ()), arguments, strict=False))
+    yield kind, bound
+    for base in vars(kind).get("__orig_bases__", kind.__bases__):
+        if has_fields(class_of(base)):
+            yield from _bindings(class_of(base), tuple(_bound(one, bound) for one in get_args(base)))
+
+
+def _bound(hint: Any, bound: Mapping[Any, Any]) -> Any:
+    """Return an annotation with the types in place of its type parameters."""
+    if isinstance(hint, TypeVar):
+        return bound.get(hint, hint)
+    of_pydantic = getattr(hint, "__pydantic_generic_metadata__", {}).get("parameters", ())
+    parameters = getattr(hint, "__parameters__", ()) if get_origin(hint) else of_pydantic
+    return hint[tuple(bound.get(one, one) for one in parameters)] if parameters and bound else hint
+
+
+def _declared_fields(kind: Any) -> list[Field]:
     if is_pydantic(kind):
         if hasattr(kind, "model_rebuild"):
             kind.model_rebuild()  # resolves the names of classes that were defined after it
         fields = [_pydantic_field(kind, name, info) for name, info in kind.__pydantic_fields__.items()]
         if len({one.stored for one in fields}) < len(fields):
             raise Refused(f"two fields of {kind.__name__} would be stored under one name", "change the alias of one")
-        return fields
+        return [_beside(one, fields, schema_of(kind).lookups(one.name)) for one in fields]
     if issubclass(kind, msgspec.Struct):
         if kind.__struct_config__.array_like:
             raise Refused(f"{kind.__name__} is an array, and documents have named fields", "remove its `array_like`")
@@ -243,7 +286,9 @@ def _pydantic_field(kind: Any, name: str, info: Any) -> Field:
     is_constant = has_default and info.default_factory in (None, *_EMPTY)
     is_ordered = any(getattr(one, "union_mode", "") == "left_to_right" for one in info.metadata)
     shape = Shape(*get_args(info.annotation)) if is_ordered else Shape(info.annotation)  # see `text_forms`
-    field = Field(name, info.serialization_alias or name, name, shape, default, is_constant)
+    stored = info.serialization_alias or name
+    sought = [path[0] for path in schema_of(kind).lookups(name) if not path[1:]] or [name]
+    field = Field(name, stored, stored if stored in sought else sought[0], shape, default, is_constant)
     taken = {"_id", *(one.serialization_alias or own for own, one in kind.__pydantic_fields__.items())}
     taken |= kind.__pydantic_fields__.keys() - {name}
     aliases = getattr(info.validation_alias, "choices", [info.validation_alias])
@@ -251,6 +296,18 @@ def _pydantic_field(kind: Any, name: str, info: Any) -> Field:
     schema = schema_of(kind).field(name)
     is_derived = not info.is_required() and (not has_default or schema.validates_default)
     return field._replace(other_names=tuple(others), converts=schema.converts, has_derived_default=is_derived)
+
+
+def _beside(field: Field, fields: list[Field], lookups: list[list[Any]]) -> Field:
+    """Consider the other fields of a model, and the nested values, that pydantic can take for this field."""
+    taken = {one.argument for one in fields if one is not field}
+    for path in lookups:
+        if path[0] in taken:
+            what = f"pydantic would read `{field.name}` from `{path[0]}`, which is another field"
+            raise Refused(what, f'give it `validation_alias=AliasChoices("{field.stored}", ...)`')
+        if path == [field.argument]:
+            break
+    return field._replace(has_derived_default=True) if any(one[1:] or one[0] in taken for one in lookups) else field
 
 
 def _default(field: Any, missing: object) -> tuple[Any, bool]:
@@ -270,11 +327,14 @@ def _options(annotation: Any) -> Iterator[tuple[Any, tuple[Any, ...]]]:
     elif kind is Annotated or (kind is Final and arguments):
         yield from _options(arguments[0])
     elif target := getattr(kind, "__value__", None) or getattr(kind, "__supertype__", None):  # an alias or NewType
-        yield from _options(target)
+        yield from _options(_bound(target, dict(zip(getattr(kind, "__type_params__", ()), arguments, strict=False))))
+    elif isinstance(kind, TypeVar):
+        for one in kind.__constraints__ or [kind.__bound__ or Any]:
+            yield from _options(one)
     elif is_root_model(kind):
         yield from fields_in(kind)[0].shape.options
     elif _extends(kind, tuple) and hasattr(kind, "_fields"):
-        yield kind, tuple(get_type_hints(kind).values())
+        yield kind, tuple(_bound(one, next(_bindings(kind, arguments))[1]) for one in get_type_hints(kind).values())
     elif getattr(kind, "__module__", "") == "pydantic.types" and kind.__name__ == "Secret" and arguments:
         yield from _options(arguments[0])
     elif getattr(kind, "__module__", "") == "pydantic.types":

@@ -26,6 +26,7 @@ from zkv.client.models.shapes import (
     Field,
     Refused,
     Shape,
+    class_of,
     fields_in,
     is_model,
     is_root_model,
@@ -207,7 +208,8 @@ class WrittenValues(Values):
         stored = values.store(value, shape, place)
         decoded = decode(encode({"": stored}))[""]
         if is_record and shape.allows(type(value)):
-            read = build(type(value), values.load_fields(decoded, type(value)))
+            kind = next(one for one in shape.models if class_of(one) is type(value))
+            read = build(kind, values.load_fields(decoded, kind))
         else:
             read = values.load(decoded, shape)
         values.require_equal(value, read, place)

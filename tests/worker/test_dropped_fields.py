@@ -333,3 +333,18 @@ def test_left_job_keeps_its_only_attempt(zkv_client: zkv.Client, drops: bool, mo
     assert not app.migrate(check=True).problems
     wait_until(lambda: run_jobs(app) == 1, "the job runs")
     assert job.result() == ("all" if drops else "".join(["5", *more]))
+
+
+def test_refusal_of_a_secret_says_that_jobs_are_not_encrypted() -> None:
+    def log_in(passwords: list[pydantic.SecretStr]) -> None: ...
+
+    with pytest.raises(zkv.CodecError, match=r"not encrypted.*get_secret_value"):
+        TaskSignature("log_in", log_in).encode(Call(([pydantic.SecretStr("a")],), {}, {}))
+
+
+def test_older_pydantic_is_refused_with_the_version_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
+    def pay(cents: RootModel[int]) -> None: ...
+
+    monkeypatch.setattr(pydantic, "VERSION", "2.10.6")
+    with pytest.raises(zkv.InvalidRequest, match=r"pydantic>=2\.11"):
+        TaskSignature("pay", pay)

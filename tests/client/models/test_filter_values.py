@@ -8,7 +8,8 @@ from typing import Annotated, Any, Literal
 from uuid import UUID, uuid4
 
 import pytest
-from pydantic import AfterValidator, BaseModel, Field
+from bson import Decimal128
+from pydantic import AfterValidator, BaseModel, Field, SecretStr
 
 import zkv
 from tests.client.models.memory_database import database, holding
@@ -170,6 +171,17 @@ def test_each_variant_of_a_union_gets_its_own_type() -> None:
     assert found(answers, {"to.value": {"$in": ["2026-05-01", 3]}}) == [1, 2]
     with pytest.raises(zkv.CodecError, match="several types"):
         answers.count_documents({"to.value": {"$gt": "2"}})
+
+
+def test_float_finds_a_decimal_in_a_union_and_a_secret_takes_only_text() -> None:
+    class Offer(BaseModel):
+        price: Decimal | date
+        code: SecretStr
+
+    offers = holding(Offer, {"price": Decimal128("9.9"), "code": "1"})
+    assert offers.count_documents({"price": 9.9, "code": "1"}) == 1
+    with pytest.raises(zkv.CodecError, match="code"):
+        offers.count_documents({"code": 1})
 
 
 def test_no_validator_or_constraint_runs() -> None:

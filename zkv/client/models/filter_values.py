@@ -4,6 +4,7 @@ No validator or constraint runs, so a filter can ask for a value that no valid m
 """
 
 import re
+from collections import deque
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import date, time, timedelta
@@ -31,8 +32,9 @@ from zkv.client.models.text_forms import is_stored_as_text
 from zkv.client.models.values import parsed
 
 UNCHECKED: Final = "to test what is stored, use `$exists`, the collection's `raw`, or the filter of a migration"
-ARRAYS: Final = (list, tuple, set, frozenset)
+ARRAYS: Final = (list, tuple, set, frozenset, deque)
 _NUMBERS: Final = (int, float, Decimal, Decimal128)
+_SECRETS: Final[dict[str, type]] = {"SecretStr": str, "SecretBytes": bytes}
 _PATTERNS: Final = (re.Pattern, Regex)
 _COMPARABLE: Final[dict[type, tuple[type, ...]]] = {  # by the class of a field; a subclass stands before its base
     bool: (bool,),
@@ -57,7 +59,8 @@ def readings(value: Any, shape: Shape, place: str, *, is_bound: bool = False) ->
     for outer in (shape, shape.items) if shape.items.options and not shape.allows(object) else (shape,):
         for variant in map(Shape, outer.annotations) if outer.annotations[1:] else (outer,):
             try:
-                found += [one for one in _typed(value, variant, place, is_bound) if one not in found]
+                for one in _typed(value, variant, place, is_bound):
+                    found += [] if (type(one), one) in zip(map(type, found), found, strict=True) else [one]
             except Refused as error:
                 refusal = refusal or error
     if not found:
@@ -85,7 +88,7 @@ def _typed(value: Any, shape: Shape, place: str, is_bound: bool) -> list[Any]:
     if is_bound or isinstance(value, _PATTERNS) or any(isinstance(one, Flag) for one in shape.choices):
         kinds, choices = kinds + list(map(type, choices)), []
     if any(_takes(kind, value) for kind in kinds) or any(one == value and _takes(type(one), value) for one in choices):
-        return [parsed(value, shape, place, respells=False)]
+        return [Decimal(repr(value)) if type(value) is float and Decimal in kinds and float not in kinds else value]
     found = []
     for kind in dict.fromkeys([*kinds, *map(type, choices)]) if isinstance(value, str) else ():
         with suppress(ValueError):
@@ -109,6 +112,7 @@ def _typed_entries(entries: Mapping[Any, Any], shape: Shape, place: str) -> dict
 
 def _takes(kind: type, value: Any) -> bool:
     """Whether BSON compares a value as it is with those of this class."""
+    kind = _SECRETS.get(kind.__name__, kind)
     for base, comparable in _COMPARABLE.items():
         if issubclass(kind, base):
             return isinstance(value, comparable) and isinstance(value, bool) == (base is bool)

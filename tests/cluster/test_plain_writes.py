@@ -272,6 +272,31 @@ def test_tasks_are_covered_while_the_function_runs(zkv_client: zkv.Client) -> No
     assert [key for key, _ in sorted(zkv_client.scan())] == [b"its task", b"later", b"neighbour", b"outside"]
 
 
+def test_task_that_first_runs_during_the_commit_is_refused(zkv_client: zkv.Client) -> None:
+    client = zkv_client.app("bank").aio.client
+    started: list[asyncio.Task] = []
+
+    async def credit() -> None:
+        await client.increment("credits")
+
+    async def function(txn: zkv.AsyncTransaction) -> None:
+        await txn.get("contested")
+        txn.put("result", "1")
+        if not started:
+            with zkv.outside_transaction():
+                await client.put("contested", "1")
+        started.append(asyncio.create_task(credit()))
+
+    async def main() -> list[Any]:
+        await client.transact(function)
+        outcomes = await asyncio.gather(*started, return_exceptions=True)
+        await client.close()
+        return outcomes
+
+    assert [type(one) for one in asyncio.run(main())] == [zkv.InvalidRequest] * 2
+    assert zkv_client.get("credits") is None
+
+
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_new_thread_and_forked_child_are_other_callers(zkv_client: zkv.Client) -> None:
     def function(txn: zkv.Transaction) -> None:

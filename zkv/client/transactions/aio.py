@@ -100,22 +100,26 @@ async def transact(
     """Await the function with a new transaction and commit it. After a Conflict, repeat both until `timeout_s`."""
     attempts = attempts_of(function, timeout_s)
     last: TransactionBuffer | None = None
-    for pause_s in attempts.pauses():
-        await asyncio.sleep(pause_s)
-        transaction, reservation = AsyncTransaction(ask, timeout_s=attempts.left_s), attempts.reservation()
-        buffer = transaction._buffer
-        buffer.gives_way = True
-        buffer.may_assume = last is None
-        if last is None and hot is not None and hot.by_kind:
-            reads = hot.of(kind_of_function(function), machine.monotonic_s())
-            reservation = reserved_attempt.begin_first(buffer, reads, attempts)
-        with attempts.repeating(buffer.is_conflict):
-            if reservation is not None:
-                return await _reserving(transaction, function, last, reservation, attempts, hot=hot)
-            async with transaction:
-                return await _call(function, transaction)
-        attempts.owes_attempt = buffer.has_assumed or (last is None and reservation is not None)
-        last = buffer
+    run = FunctionRun(None, ask)
+    try:
+        for pause_s in attempts.pauses():
+            await asyncio.sleep(pause_s)
+            transaction, reservation = AsyncTransaction(ask, timeout_s=attempts.left_s), attempts.reservation()
+            buffer = transaction._buffer
+            buffer.gives_way = True
+            buffer.may_assume = last is None
+            if last is None and hot is not None and hot.by_kind:
+                reads = hot.of(kind_of_function(function), machine.monotonic_s())
+                reservation = reserved_attempt.begin_first(buffer, reads, attempts)
+            with attempts.repeating(buffer.is_conflict):
+                if reservation is not None:
+                    return await _reserving(transaction, function, last, reservation, attempts, hot=hot, run=run)
+                async with transaction:
+                    return await _call(function, transaction, run)
+            attempts.owes_attempt = buffer.has_assumed or (last is None and reservation is not None)
+            last = buffer
+    finally:
+        run.end()  # a task that the function has started often first runs during the commit
     raise attempts.conflict
 
 
@@ -127,6 +131,7 @@ async def _reserving(
     attempts: Attempts,
     *,
     hot: HotRows | None,
+    run: FunctionRun,
 ) -> T:
     has_conflict = False
     try:
@@ -134,7 +139,7 @@ async def _reserving(
             if last is not None:
                 steps = reserved_attempt.begin(transaction._buffer, last, reservation, attempts)
                 await run_async(transaction._ask, steps, transaction._timeout_s)
-            return await _call(function, transaction)
+            return await _call(function, transaction, run)
     except Exception as error:
         has_conflict = transaction._buffer.is_conflict(error)
         raise
@@ -145,9 +150,15 @@ async def _reserving(
             reserved_attempt.learn(hot, kind, transaction._buffer, last, now_s, has_conflict=has_conflict)
 
 
-async def _call(function: Callable[[AsyncTransaction], Awaitable[T]], transaction: AsyncTransaction) -> T:
-    with FunctionRun(transaction, transaction._admitted[0]):
+async def _call(
+    function: Callable[[AsyncTransaction], Awaitable[T]], transaction: AsyncTransaction, run: FunctionRun
+) -> T:
+    run.transaction = transaction
+    run.__enter__()
+    try:
         return await awaitable(function(transaction))
+    finally:
+        run.leave()
 
 
 def awaitable(result: Awaitable[T]) -> Awaitable[T]:

@@ -20,7 +20,7 @@ _OUTSIDE: Final = "`with zkv.outside_transaction():`"
 
 
 class FunctionRun:
-    """The block in which the function of `transaction` runs once. Its tasks inherit it, but only until it ends."""
+    """The block in which the function of `transaction` runs. Its tasks inherit it, but only until it ends."""
 
     __slots__ = ("_has_ended", "_process", "_token", "ask", "transaction")
 
@@ -35,9 +35,17 @@ class FunctionRun:
         self._token = RUNS.set((*running_functions(), self) if outer else (self,))
 
     def __exit__(self, *_: object) -> None:
-        self._has_ended, self.transaction = True, None  # a task or a callback can keep the context for long
+        self.end()
+        self.leave()
+
+    def leave(self) -> None:
+        """Stop covering the code that has entered the block. Its tasks stay covered until `end`."""
         with suppress(ValueError):  # the garbage collector closes a coroutine in any context
             RUNS.reset(self._token)
+
+    def end(self) -> None:
+        """Stop covering any code."""
+        self._has_ended, self.transaction = True, None  # a task or a callback can keep the context for long
 
     @property
     def covers_caller(self) -> bool:

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import copy_context
+from functools import partial
 from itertools import count
 from typing import Any
 
@@ -263,3 +264,18 @@ def test_id_and_its_text_share_invalidations_but_no_result(client: zkv.Client) -
     assert [page(7), page("7"), page("07")] == [3, 4, 2]
     client.transact(lambda txn: page.within(txn).invalidate(7))
     assert [page(7), page("7"), page("07")] == [5, 6, 2]
+
+
+@pytest.mark.parametrize("is_begun", [False, True])
+def test_result_from_an_earlier_snapshot_is_not_stored(client: zkv.Client, is_begun: bool) -> None:
+    def read() -> str:
+        with client.snapshot("fragments") as own:
+            return dict(earlier.pop()() if earlier else own.scan("fragments"))[b"price"].decode()
+
+    page = counting(client.app("bank"), cached(client.app("bank"), read))
+    client.put("price", "old", table="fragments")
+    with client.snapshot("fragments") as snapshot:
+        client.put("price", "new", table="fragments")
+        earlier = [partial(iter, snapshot.scan("fragments")) if is_begun else partial(snapshot.scan, "fragments")]
+        assert page() == [1, "old"]
+    assert page() == page() == [2, "new"]

@@ -47,11 +47,11 @@ class Snapshot(ViewReading[Prefetch[EntryPage]]):
         return self._pages(self._begin(table, in_order=False))
 
     def _pages(self, pages: ViewPages[Prefetch[EntryPage]]) -> Iterator[tuple[SnapshotEntry, ...]]:
-        while (pending := pages.next_page()) is not None:
+        while (pending := self._next_page(pages)) is not None:
             yield pages.take(pending.wait().result())
 
     def __enter__(self) -> Self:
-        self._open = self._ask(self._request, timeout_s=self._timeout_s).result()
+        self._open = self._ask(self._opening(), timeout_s=self._timeout_s).result()
         return self
 
     def __exit__(
@@ -98,11 +98,11 @@ class AsyncSnapshot(ViewReading[Awaitable[EntryPage]]):
         return self._pages(self._begin(table, in_order=False))
 
     async def _pages(self, pages: ViewPages[Awaitable[EntryPage]]) -> AsyncIterator[tuple[SnapshotEntry, ...]]:
-        while (pending := pages.next_page()) is not None:
+        while (pending := self._next_page(pages)) is not None:
             yield pages.take(await pending)
 
     async def __aenter__(self) -> Self:
-        self._open = await self._ask(self._request, timeout_s=self._timeout_s)
+        self._open = await self._ask(self._opening(), timeout_s=self._timeout_s)
         return self
 
     async def __aexit__(

@@ -36,6 +36,11 @@ class Computation:
         else:
             self._is_untraceable = True
 
+    def read_from(self, opened_in: "Computation | None") -> None:
+        """Note a read of a snapshot. One that the function did not open can be older than an invalidation."""
+        if opened_in is not self:
+            self._is_untraceable = True
+
     def end(self) -> Sources | None:
         """Return the sources of the result, or None if it must not be stored."""
         self._has_ended = True

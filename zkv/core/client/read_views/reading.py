@@ -4,6 +4,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Generic
 
+from zkv.core.client.computation import Computation, running
 from zkv.core.client.durations import Duration
 from zkv.core.client.paging import Fetch, Pending
 from zkv.core.client.steps import Steps
@@ -56,6 +57,7 @@ class ViewReading(Generic[Pending]):
         self._fetch = fetch
         self._timeout_s = timeout_s
         self._open: OpenSnapshot | None = None
+        self._opened_in: Computation | None = None
         self._read: set[str] = set()
 
     @property
@@ -64,6 +66,15 @@ class ViewReading(Generic[Pending]):
         if self._open is None:
             raise InvalidRequest("the snapshot is not open", advice="use it inside `with client.snapshot(...) as view`")
         return self._open
+
+    def _opening(self) -> SnapshotRequest:
+        self._opened_in = running()
+        return self._request
+
+    def _next_page(self, pages: ViewPages[Pending]) -> Pending | None:
+        if (computation := running()) is not None:
+            computation.read_from(self._opened_in)
+        return pages.next_page()
 
     def _begin(self, table: str, *, in_order: bool, headers: bool = False) -> ViewPages[Pending]:
         view, readers = self.contents, [TableReader(self.contents, table, headers=headers)]

@@ -125,6 +125,17 @@ def test_follow_up_outlasts_a_killed_worker(site: TaskSite) -> None:
     assert state(site, PUBLISH) == "running"
 
 
+def test_job_whose_last_attempt_has_expired_is_not_the_waiting_one(site: TaskSite) -> None:
+    task = task_options("publish", unique="waiting", max_attempts=1, rate="1/2s")
+    running(site, task, lease_s=0.5)
+    site.pass_ms(700)
+    dispatcher = site.dispatcher(task)
+    assert site.claim(dispatcher) == []
+    assert is_new(site, task, b"second")
+    site.pass_ms(2_500)
+    assert [one.data for one in site.claim(dispatcher)] == [b"second"]
+
+
 def test_worker_keeps_its_job_with_a_follow_up_over_a_gap_in_its_lease(site: TaskSite) -> None:
     dispatcher, _ = running(site, PUBLISH, lease_s=0.5)
     assert is_new(site, PUBLISH)

@@ -298,6 +298,11 @@ class HeldTasks:
         return [unheld, *(yield from self._back(record.uncharged() if record in self._unanswered else record))]
 
     def _back(self, record: Record) -> Steps[list[AtomicOperation]]:
-        if record.follow_up is None:
-            return self._rows.to_front(record)
-        return (yield from succession(self._rows, record, self._around))
+        """A job that will not run again must not count as the waiting one, for which `enqueue` queues nothing."""
+        rows, options = self._rows, self._known.get(record.task)
+        if record.follow_up is not None:
+            return (yield from succession(rows, record, self._around))
+        if options is not None and options.unique == "waiting" and not self.has_attempts(record):
+            letter = dead_letter(rows, record, LEASE_EXPIRED, self._around.wall_ms())
+            return [letter, _note_of_letter(rows, record), *rows.uncount(record)]
+        return rows.to_front(record)

@@ -14,6 +14,7 @@ from zkv import limits
 from zkv.client.runners import run
 from zkv.client.tenants.context import current_tenant
 from zkv.core.apps.memoize.deletion import drop_results_of_tenant
+from zkv.core.apps.memoize.groupings import is_grouping_key
 from zkv.core.client.request import AdminRequest, CommitRequest
 from zkv.core.formats import apps, tenants
 
@@ -109,7 +110,8 @@ def test_results_and_invalidations_stay_in_their_tenant(app, group, invalidate):
         for use in page, lambda: invalidate(page), lambda: app.transact(lambda txn: page.within(txn).invalidate()):
             with pytest.raises(zkv.NoSuchTenant):
                 use()
-    assert list(app.client.scan(prefix=apps.results_prefix("billing"), table=apps.TABLE)) == []
+    shared = app.client.scan(prefix=apps.results_prefix("billing"), table=apps.TABLE)
+    assert [key for key, _ in shared if not is_grouping_key(key)] == []
 
 
 @cluster

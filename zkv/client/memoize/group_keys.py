@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 
 from zkv.client.memoize.keys import CallKeys
+from zkv.core.apps.memoize.groupings import KEY_SUFFIX, Grouping, Groupings
 from zkv.core.apps.memoize.sources import Keys
 from zkv.errors import InvalidRequest
 
@@ -18,20 +19,30 @@ class GroupKeys:
             calls.require_parameter(group, "group")
         self._parameter = group if isinstance(group, str) else ""
         self._calls = calls
-        self.of_function: Keys = (calls.with_suffix("#"),) if group else ()
-        self._remembered = lru_cache(256)(self.of_group)
+        self._whole: Keys = (calls.with_suffix("#"),)
+        self.of_function: Keys = self._whole if group else ()
+        declared: Grouping = tuple(sorted({"", self._parameter})) if group else ()
+        # What the last miss has found. Another thread can replace it, so a call takes it only once.
+        self.groupings = Groupings(calls.with_suffix(KEY_SUFFIX), declared, declared)
+        self._remembered = lru_cache(256)(self._of_value)
 
-    def of_call(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> Keys:
-        """Return the keys of the generations of a call's function and group."""
-        keys = self.of_function
-        if not self._parameter:
-            return keys
-        for value in self._calls.values_of(self._parameter, args, kwargs):
-            # Equal values of other types can have different keys.
-            if (group := self._remembered(value) if type(value) in (str, int) else self.of_group(value)) not in keys:
-                keys += (group,)
-        if not keys[1:]:
-            raise InvalidRequest(f"this call of {self._calls.name} has no group", advice=f"pass {self._parameter}")
+    def follow(self, grouping: Grouping) -> None:
+        """Let later calls use this grouping."""
+        self.groupings = self.groupings._replace(followed=grouping)
+
+    def of_call(self, args: tuple[object, ...], kwargs: Mapping[str, object], grouping: Grouping) -> Keys:
+        """Return the keys of the generations of a call's function and groups. Another release can lack a parameter."""
+        if not grouping:
+            return ()
+        keys = self._whole
+        for name in grouping[1:]:
+            if not (values := self._calls.values_of(name, args, kwargs)) and name == self._parameter:
+                raise InvalidRequest(f"this call of {self._calls.name} has no group", advice=f"pass {name}")
+            for value in values:
+                # Equal values of other types can have different keys.
+                group = self._remembered(name, value) if type(value) in (str, int) else self._of_value(name, value)
+                if group not in keys:
+                    keys += (group,)
         return keys
 
     def of_group(self, value: object) -> bytes:
@@ -39,7 +50,10 @@ class GroupKeys:
         if not self._parameter:
             what = f"the results of {self._calls.name} are not grouped by a parameter"
             raise InvalidRequest(what, advice='give memoize `group="PARAMETER"`')
-        return self._calls.with_suffix("#" + self._calls.digest(self._parameter, value))
+        return self._of_value(self._parameter, value)
+
+    def _of_value(self, parameter: str, value: object) -> bytes:
+        return self._calls.with_suffix("#" + self._calls.digest(parameter, value))
 
     def of_all(self) -> bytes:
         """Return the key of the function's generation. Raises InvalidRequest if it has none."""

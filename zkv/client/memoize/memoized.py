@@ -17,6 +17,7 @@ from zkv.client.shared_methods import twin_of
 from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.core.apps.memoize.deletion import drop_results
 from zkv.core.apps.memoize.entry import Hit, MemoEntry, MemoPolicy, derived_in, hit_in, is_taken
+from zkv.core.apps.memoize.groupings import Grouping, Groupings
 from zkv.core.apps.memoize.groups import GroupedEntry, current_hit, stamp_in
 from zkv.core.apps.memoize.sources import UNREADABLE, Keys, read_rows
 from zkv.core.apps.tenants.tenant import Outdated, Tenant
@@ -119,9 +120,9 @@ class _Function(Generic[P, R]):
         else:
             yield from drop_results(self._codec.name, self._keys.prefix, lambda key, _: self._keys.is_of_call(key))
 
-    def _keys_of(self, args: tuple[object, ...], kwargs: dict[str, object]) -> tuple[Keys, Keys]:
+    def _keys_of(self, args: tuple[object, ...], kwargs: dict[str, object], grouping: Grouping) -> tuple[Keys, Keys]:
         """Return the keys of a call, and those of its groups."""
-        return self._keys.of_call(args, kwargs), self._groups.of_call(args, kwargs)
+        return self._keys.of_call(args, kwargs), self._groups.of_call(args, kwargs, grouping) if grouping else ()
 
     def _read(self, own: Keys, groups: Keys) -> Any:
         """Read a call's rows, or only the value of its single one. An enclosing function needs the version too."""
@@ -165,18 +166,22 @@ class Memoized(_Function[P, R]):
     """A function whose results all clients of the cluster share. `App.memoize` and `Table.memoize` make it."""
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        (own, groups), client = self._keys_of(args, kwargs), self._client
+        groupings = self._groups.groupings
+        (own, groups), client = self._keys_of(args, kwargs, groupings.followed), self._client
         form, taken = self._keys.form(args, kwargs), b""
         try:
             while True:
                 entry = self._found(own, groups, read := self._read(own, groups), form, taken)
                 if not (entry is None or isinstance(entry, MemoEntry)):
                     return entry.value
-                if entry is not None and (hit := self._later_hit(entry, was_absent=read is None)):
+                if entry is not None and (hit := self._later_hit(entry, groupings, was_absent=read is None)):
                     return hit.value
                 if entry is not None and not entry.is_taken:
                     break
                 own, taken = self._with_second_row(own, form), own[0]
+            if entry.regrouped is not None:
+                self._groups.follow(entry.regrouped)
+                return self(*args, **kwargs)
             with _Claim(client.ask, entry) as claim, computing(entry, client.ask, self._tenant):
                 return claim._run(entry.store(self._function(*args, **kwargs)))
         except BaseException as error:
@@ -211,9 +216,9 @@ class Memoized(_Function[P, R]):
         """
         run(self._client.ask, self._drop_all())
 
-    def _later_hit(self, entry: MemoEntry[R], *, was_absent: bool) -> Hit[R] | None:
+    def _later_hit(self, entry: MemoEntry[R], groupings: Groupings, *, was_absent: bool) -> Hit[R] | None:
         """Return a derived result that is current, or that of another caller. The read cache can serve the first."""
-        client, hit = self._client, None
+        client, hit, entry.groupings = self._client, None, groupings
         if (derived := entry.derived) is not None:
             with suppress(*UNREADABLE):
                 hit = entry.derived_hit(derived, [client._prepared_read(one) for one in derived.reads()])
@@ -231,18 +236,22 @@ class AsyncMemoized(_Function[P, R]):
     """`Memoized` for asyncio. If the computing caller is cancelled, a waiting one takes over."""
 
     async def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        (own, groups), client = self._keys_of(args, kwargs), self._client
+        groupings = self._groups.groupings
+        (own, groups), client = self._keys_of(args, kwargs, groupings.followed), self._client
         form, taken = self._keys.form(args, kwargs), b""
         try:
             while True:
                 entry = self._found(own, groups, read := await self._read(own, groups), form, taken)
                 if not (entry is None or isinstance(entry, MemoEntry)):
                     return entry.value
-                if entry is not None and (hit := await self._later_hit(entry, was_absent=read is None)):
+                if entry is not None and (hit := await self._later_hit(entry, groupings, was_absent=read is None)):
                     return hit.value
                 if entry is not None and not entry.is_taken:
                     break
                 own, taken = self._with_second_row(own, form), own[0]
+            if entry.regrouped is not None:
+                self._groups.follow(entry.regrouped)
+                return await self(*args, **kwargs)
             async with _AsyncClaim(client.ask, entry):
                 with computing(entry, client.ask, self._tenant):
                     return await run_async(client.ask, entry.store(await self._function(*args, **kwargs)))
@@ -261,8 +270,8 @@ class AsyncMemoized(_Function[P, R]):
     async def invalidate_all(self, *, all_tenants: bool | None = None) -> None:
         await run_async(self._client.ask, self._drop_all())
 
-    async def _later_hit(self, entry: MemoEntry[R], *, was_absent: bool) -> Hit[R] | None:
-        client, hit = self._client, None
+    async def _later_hit(self, entry: MemoEntry[R], groupings: Groupings, *, was_absent: bool) -> Hit[R] | None:
+        client, hit, entry.groupings = self._client, None, groupings
         if (derived := entry.derived) is not None:
             with suppress(*UNREADABLE):
                 hit = entry.derived_hit(derived, [await client._prepared_read(one) for one in derived.reads()])

@@ -5,19 +5,19 @@ Each use takes the current tenant at once, also if it is awaited later.
 
 from collections.abc import Callable, Coroutine
 from functools import partial, wraps
-from typing import Any, Generic, ParamSpec, TypeVar, cast
+from typing import Any, Generic, ParamSpec, Protocol, TypeVar
 
-from zkv.client.app_connections import AppConnection, AsyncAppConnection
 from zkv.client.memoize.enclosing import ENCLOSING, report_failure
-from zkv.client.memoize.memoized import AsyncMemoized, Memoized, MemoizedTransaction, _Function
+from zkv.client.memoize.memoized import AsyncMemoized, Memoized, MemoizedTransaction, _Client, _Function
 from zkv.client.runners import run, run_async
 from zkv.client.tenants.context import current_tenant, no_tenant, tenant_if_set
 from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.client.unawaited_writes import mark_as_async
 from zkv.core.apps.memoize.entry import Hit, MemoEntry
+from zkv.core.apps.memoize.groupings import Grouping
 from zkv.core.apps.memoize.sources import Keys, StoredRows, read_rows
 from zkv.core.apps.memoize.tenants import TenantResults, in_all_tenants
-from zkv.core.apps.tenants.tenant import Found, Outdated
+from zkv.core.apps.tenants.tenant import Found, KnownTenants, Outdated
 from zkv.core.client import operations as ops
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.writes import TransactionWrites
@@ -29,6 +29,13 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
+class _AppClient(_Client, Protocol):
+    """The connection of either form of an app."""
+
+    @property
+    def known_tenants(self) -> KnownTenants: ...
+
+
 class _Attempt(_Function[P, R]):
     """A memoized function for one call in the tenant that was `found`. Its `_read` raises Outdated."""
 
@@ -36,8 +43,8 @@ class _Attempt(_Function[P, R]):
         vars(self).update(vars(function))
         self._results, self._row, self._tenant = results, found, results.tenant
 
-    def _keys_of(self, args: tuple[object, ...], kwargs: dict[str, object]) -> tuple[Keys, Keys]:
-        own, groups = super()._keys_of(args, kwargs)
+    def _keys_of(self, args: tuple[object, ...], kwargs: dict[str, object], grouping: Grouping) -> tuple[Keys, Keys]:
+        own, groups = super()._keys_of(args, kwargs, grouping)
         return self._moved(own), self._moved(groups)
 
     def _with_second_row(self, own: Keys, form: str) -> Keys:
@@ -83,6 +90,8 @@ class _InTransaction(MemoizedTransaction[P], Generic[P]):
 class _PerTenant(_Function[P, R]):
     """The base of both kinds of function."""
 
+    _client: _AppClient
+
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         longest = tenants.data_prefix(self._keys.app, "0" * tenants.ID_DIGITS)
@@ -97,7 +106,7 @@ class _PerTenant(_Function[P, R]):
 
     def _current(self) -> TenantResults:
         tenant = current_tenant(self._keys.app, f"the cached function {self._keys.name}")
-        return TenantResults(tenant, cast("AppConnection | AsyncAppConnection", self._client).known_tenants)
+        return TenantResults(tenant, self._client.known_tenants)
 
     def _invalidate(self, /, *args: object, **kwargs: object) -> Steps[None]:
         return self._current().delete(tuple(self._keys.to_invalidate(args, kwargs)))

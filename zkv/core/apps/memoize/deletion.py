@@ -7,10 +7,11 @@ During the scan, a computation can use a result that is not yet deleted, and sto
 one commit then deletes the rest, on condition that it is complete. Only a range table has such a condition.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Final
 
 from zkv import limits
+from zkv.core.apps.memoize.groupings import is_grouping_key
 from zkv.core.client import operations as ops
 from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Pause, Steps, result_of
@@ -43,9 +44,16 @@ def drop_results(table: str, prefix: bytes, is_wanted: IsWanted, attempts: int =
     raise Conflict(what, advice="try again", effect="unknown")
 
 
-def drop_results_of_app(app: str) -> Steps[None]:
-    """Invalidate all results of an app, also those of functions that this process does not know."""
-    return drop_results(apps.TABLE, apps.results_prefix(app), lambda _key, _value: True)
+def drop_results_of_app(app: str, groupings: Container[bytes] | None = None) -> Steps[None]:
+    """Invalidate all results of an app, also those of functions that this process does not know.
+
+    `groupings` has the keys of the groupings that stay. By default, all do.
+    """
+
+    def is_wanted(key: bytes, _value: StoredValue) -> bool:
+        return not is_grouping_key(key) or (groupings is not None and key not in groupings)
+
+    return drop_results(apps.TABLE, apps.results_prefix(app), is_wanted)
 
 
 def drop_results_of_tenant(data_prefix: bytes) -> Steps[None]:

@@ -19,6 +19,7 @@ from math import inf
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from zkv import limits
+from zkv.core.apps.memoize.groupings import Grouping, Groupings, agreed_grouping
 from zkv.core.apps.memoize.sources import (
     UNREADABLE,
     Derived,
@@ -120,6 +121,8 @@ class MemoEntry(LockState, Generic[T]):
         self.call = Acquisition()
         self.refusal: ZkvError | None = None  # why the claim or the result was not stored
         self.is_taken = False
+        self.groupings: Groupings | None = None
+        self.regrouped: Grouping | None = None  # the call must begin again, and follow this grouping
         self.send_result: Callable[[KeyRequest[int]], Steps[int]] = result_of  # it gives the version, or 0
         self.tenant_key = b""  # of the tenant row that each call reads anyway, and that needs to be no source
         self.computation = Computation()
@@ -160,6 +163,8 @@ class MemoEntry(LockState, Generic[T]):
             except (QuotaExceeded, OutOfDiskSpace) as error:
                 self.refusal = error
                 break
+        if self.is_held and self.groupings is not None:
+            yield from self._confirm_grouping(self.groupings)
         return None
 
     def derived_hit(self, derived: Derived, answers: Sequence[StoredRows]) -> Hit[T] | None:
@@ -203,6 +208,17 @@ class MemoEntry(LockState, Generic[T]):
         """Delete the claim, so that a waiter takes over at once. If that fails, the claim expires."""
         with suppress(ZkvError):
             yield from super().release()
+
+    def _confirm_grouping(self, own: Groupings) -> Steps[None]:
+        """Keep the claim only if the call has followed the recorded grouping."""
+        try:
+            agreed = yield from agreed_grouping(self._table, own.key, own.declared)
+            if agreed == own.followed:
+                return
+            self.regrouped = agreed
+        except ZkvError as error:
+            self.refusal = error
+        yield from self.release()
 
     def _is_worth_waiting(self, row: bytes) -> bool:
         """Whether this is a claim that can be current. That of another label can have other generations."""

@@ -1,0 +1,62 @@
+"""The invalidations of groups reach the results of a release with another option `group`."""
+
+import asyncio
+from collections.abc import Iterator
+from itertools import count
+from typing import Any
+
+import pytest
+
+import zkv
+from zkv.testing import Cluster
+
+pytestmark = pytest.mark.cluster
+NAMES = count()
+
+
+@pytest.fixture(scope="module")
+def node() -> Iterator[Cluster]:
+    with Cluster(nodes=1) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def client(node: Cluster) -> Iterator[zkv.Client]:
+    with zkv.connect(node.address, timeout_s=30) as client:
+        yield client
+
+
+@pytest.fixture
+def name() -> str:
+    return f"shop{next(NAMES)}"
+
+
+def listing(owner: Any, runs: Iterator[int], **options: Any) -> Any:
+    """With this lease, a claim that is left behind fails the test."""
+    return owner.memoize(ttl_s=600, name="listing", lease_s=600, wait_s=5, **options)(lambda seller, page: next(runs))
+
+
+def test_first_miss_records_the_group(node: Cluster, client: zkv.Client, name: str) -> None:
+    async def compute(seller: str, page: int) -> int:
+        return next(runs)
+
+    async def as_old_release() -> list[int]:
+        async with await zkv.connect_async(node.address) as own:
+            old = own.app(name).memoize(ttl_s=600, name="listing")(compute)
+            before = [await old("acme", 1), await old("acme", 1)]
+            new.invalidate_group("acme")
+            return [*before, await old("acme", 1)]
+
+    runs = count(1)
+    new = listing(client.app(name), runs, group="seller")
+    assert new("globex", 1) == 1
+    assert asyncio.run(as_old_release()) == [2, 2, 3]
+
+
+def test_release_without_the_parameter_follows_the_group_of_all(client: zkv.Client, name: str) -> None:
+    runs = count(1)
+    new = listing(client.app(name), runs, group="seller")
+    old = client.app(name).memoize(ttl_s=600, name="listing")(lambda page: next(runs))
+    assert [new("acme", 1), old(1), old(1)] == [1, 2, 2]
+    new.invalidate_all()
+    assert old(1) == 3

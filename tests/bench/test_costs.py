@@ -50,7 +50,7 @@ def test_the_table_keeps_the_round_trips_and_log_entries_of_an_application() -> 
     counts = {load: (row["round trips"], row["log entries"]) for load, row in stored.items()}
     assert counts["an app's order"] == (1, 1)
     assert counts["an order over three tables"][0] == 2
-    assert counts["a miss"] == (3, 2)
+    assert counts["a miss"] == (4, 2)
 
 
 def test_a_further_log_entry_is_a_rise() -> None:

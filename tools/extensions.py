@@ -46,7 +46,7 @@ HOT_IN_REDIS: Final = (
 # Parts of these that do not run for each request.
 _COLD: Final = re.compile(
     r"node/merge/|/(changefeeds|users|read_views|migrations)/|^zkv/client/(async_|\w+/aio\.py)"
-    r"|/(absent_indexes|default_address|tasks/inventory|unserved_ttl)\.py"
+    r"|/(default_address|tasks/inventory|unserved_ttl)\.py"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|probes|readiness|reloads)\.py"
     r"|/tasks/(bulk|listing|pauses|selection|stored_job)\.py"
     r"|/(address_check|machine_nodes|memory_limit|process_group|settings_file|watchdog)\.py"

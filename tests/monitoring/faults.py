@@ -168,7 +168,6 @@ FAULTS = [
     Fault(Kind.BACKUP_OVERDUE, says(LEADER, backups={"continuous": -901}), "ZkvContinuousBackupStalls"),
     Fault(Kind.BACKUP_OVERDUE, says(LEADER, backups={"partial": 0}, uptime_s=27 * 3_600), "ZkvNoBackup", 27 * 60),
     Fault(Kind.DROP_WAITS, says(LEADER, waiting_drops={"old": "shard 9 has no leader"})),
-    Fault(Kind.INDEX_ABSENT, lambda reports: reports.fields.update(absent_indexes=["shop.users.email_1"])),
     Fault(Kind.TTL_UNSERVED, lambda reports: reports.fields.update(unserved_ttl=["shop.carts"])),
     Fault(Kind.JOBS_UNSERVED, _task_has(Kind.JOBS_UNSERVED), "ZkvJobsUnserved"),
     Fault(Kind.DEAD_LETTERS, _task_has(Kind.DEAD_LETTERS), "ZkvNewDeadLetters"),

@@ -27,6 +27,7 @@ from zkv.documents.store.writing.update_delete_many import modify_all
 PAGE_DOCUMENTS = 200  # they share a commit, which another write to any of them delays
 _STORING: Final = "the collection refuses the result"
 Change = Callable[[Document], Document]  # it leaves its argument as it is, and raises Rejected
+Approve = Callable[["Outcome"], None]  # it raises Rejected for a change that must not be stored
 
 
 class Rejected(DocumentError):
@@ -63,12 +64,18 @@ class _Rules:
     """Decides what becomes of a document, without any request."""
 
     def __init__(
-        self, migrations: Sequence[Migration], in_form: Change, settled: Change, collection: Collection
+        self,
+        migrations: Sequence[Migration],
+        in_form: Change,
+        settled: Change,
+        approve: Approve,
+        collection: Collection,
     ) -> None:
         collation = effective(None, collection.collation)
         self._tests = [(one, Query(one.filter, collation=collation).compile_filter().matches) for one in migrations]
         self._in_form = in_form
         self._settled = settled
+        self._approve = approve
         self._validation = collection.validation
 
     def outcome(self, stored: Document) -> Outcome:
@@ -99,7 +106,9 @@ class _Rules:
         check_depth(document)
         require_size(encode(document))
         require_valid(self._validation, stored, document)
-        return Outcome(document, [one.name for one in done], has_new_form, stored=stored)
+        outcome = Outcome(document, [one.name for one in done], has_new_form, stored=stored)
+        self._approve(outcome)
+        return outcome
 
     def _first_match(self, document: Document) -> Migration | None:
         return next((migration for migration, matches in self._tests if matches(document)), None)
@@ -143,16 +152,17 @@ def migrate_documents(
     *,
     writes: bool,
     settled: Change = lambda document: document,
+    approve: Approve = lambda _: None,
 ) -> Steps[None]:
     """Read all documents, and `report` the outcomes of each page. Only with `writes` are they stored before.
 
-    A document passes `settled`, then its migrations, and then `in_form`.
+    A document passes `settled`, then its migrations, and then `in_form`. A changed one then passes `approve`.
     """
     state = store._state
     collection = yield from state.catalogue.without_view(namespace)
     if collection is None:
         return
-    rules = _Rules(migrations, in_form, settled, collection)
+    rules = _Rules(migrations, in_form, settled, approve, collection)
     scan = Matches(state, namespace, Query())
     while not scan.is_finished:
         page = yield from scan.next_page(PAGE_DOCUMENTS)

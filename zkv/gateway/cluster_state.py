@@ -8,7 +8,6 @@ from typing import Final
 from weakref import WeakKeyDictionary
 
 from zkv.client.aio import AsyncClient
-from zkv.client.documents.absent_indexes import with_absent_indexes
 from zkv.client.documents.unserved_ttl import UnservedTtl
 from zkv.client.runners import run_async, start
 from zkv.core.client.admin import Statistics
@@ -61,7 +60,6 @@ async def read_cluster_state(
     state = await run_async(client.ask, with_gateways(state), GATEWAYS_S)
     unserved = _UNSERVED_TTL.setdefault(client, UnservedTtl())
     state = await run_async(client.ask, unserved.added_to(state, machine.monotonic_s()), GATEWAYS_S)
-    state = await run_async(client.ask, with_absent_indexes(state), GATEWAYS_S)
     state = replace(state, tasks=await _TASK_SEARCHES.setdefault(client, _TaskSearch()).problems(client, state))
     reporter = REPORTERS.get(client)
     if reporter is None:

@@ -49,7 +49,6 @@ class ClusterState:
     clocks: list[Reading] = field(default_factory=list)  # of the nodes and coordinators
     goals: Mapping[ShardId, int] = field(default_factory=dict)  # see `lagging_copies`
     unserved_ttl: list[str] = field(default_factory=list)  # names of collections: see `ttl_problems`
-    absent_indexes: list[str] = field(default_factory=list)  # declared unique ones, as DATABASE.COLLECTION.INDEX
     tasks: list[TaskProblem] = field(default_factory=list)  # see `task_search`
     tasks_error: str = ""  # why no tasks were checked
 

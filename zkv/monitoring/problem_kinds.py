@@ -50,7 +50,6 @@ class Kind(Enum):
     BACKUP_FAILS = "backup_fails", _WARNING, "see its log, as with `journalctl -u zkv-backups`"
     DROP_WAITS = "drop_waits", _WARNING, "start its nodes; if they cannot return, see `zkv recover drop`"
     TTL_UNSERVED = "ttl_unserved", _WARNING, "start `zkv worker` for their app, or a MongoDB gateway"
-    INDEX_ABSENT = "index_absent", _WARNING, "run `zkv migrate`, with --prune if the code no longer declares it"
     JOBS_UNSERVED = "jobs_unserved", _WARNING, "start a worker that has the task, or see `zkv queues cancel`"
     DEAD_LETTERS = "dead_letters", _WARNING, "read their errors with `zkv queues show`, then requeue or discard them"
     MIXED_RELEASES = "mixed_releases", _WARNING, "upgrade the older ones, which `zkv status` shows"

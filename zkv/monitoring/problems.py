@@ -9,7 +9,7 @@ from typing import Final
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.durations import human_duration
 from zkv.monitoring.majorities import majority_problems
-from zkv.monitoring.problem_kinds import Kind, Problem, listed
+from zkv.monitoring.problem_kinds import Kind, Problem
 from zkv.monitoring.process_problems import process_problems
 from zkv.monitoring.process_status import CoordinatorStatus
 from zkv.monitoring.shard_problems import shard_problems
@@ -30,7 +30,6 @@ def find_problems(state: ClusterState) -> list[Problem]:
     """Return all problems, in the order of their kinds."""
     sources = (shard_problems, majority_problems, process_problems, _quotas, _backups, _releases, ttl_problems)
     found = [problem for source in sources for problem in source(state)]
-    found += _absent_indexes(state)
     found += task_problems(state.tasks)
     return sorted(found, key=lambda problem: _ORDER[problem.kind])
 
@@ -87,10 +86,3 @@ def _backup_failures(status: CoordinatorStatus, now_s: float) -> Iterator[Proble
 def _releases(state: ClusterState) -> Iterator[Problem]:
     if (mixed_s := mixed_for_s(state)) > _MIXED_S:
         yield Problem(Kind.MIXED_RELEASES, f"the processes have run different releases for {human_duration(mixed_s)}")
-
-
-def _absent_indexes(state: ClusterState) -> Iterator[Problem]:
-    if state.absent_indexes:
-        yield Problem(
-            Kind.INDEX_ABSENT, f"no index enforces the declared unique {listed('rule', state.absent_indexes)}"
-        )

@@ -4,6 +4,8 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 import zkv
 from tests.documents.store.shop import Shop
 from zkv.client.documents.blocking import Scope, _run
@@ -28,7 +30,6 @@ def migrate(*handles: Any, is_check: bool = False, old_release_stopped: bool = F
     scope, models, report = handles[0]._scope, [one._declared for one in handles], MigrationReport(is_check)
     declared = DeclaredCollection(models, [], [one.indexes for one in models], old_release_stopped=old_release_stopped)
     run = CollectionRun(scope.client_store(), models[0].namespace, declared, report)
-    _run(scope, run.text_marks())
     _run(scope, run.documents(lambda *_: None))
     return report
 
@@ -37,6 +38,11 @@ def build_guard_indexes(handle: Any, *, prune: bool = False) -> None:
     """Build the hidden indexes of a collection as a migration does, and change no document."""
     scope, declared = handle._scope, handle._declared
     _run(scope, scope.client_store().renew_guard_indexes(declared.namespace, [declared.form], prune=prune))
+
+
+def refused(text: str) -> Any:
+    """Expect the error 67 with this text."""
+    return pytest.raises(zkv.DocumentError, match=text, check=lambda error: error.code == 67)
 
 
 def holding(model: Any, *documents: dict[str, Any], indexes: Any = (), shop: Shop | None = None) -> Any:

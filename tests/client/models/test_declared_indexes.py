@@ -20,18 +20,32 @@ def shop() -> Shop:
     return Shop()
 
 
-def test_only_ensure_indexes_undoes_the_drop_by_another_process(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
-    users = process(shop, UNIQUE)
+def test_a_write_builds_a_dropped_unique_index_again_or_is_refused(shop: Shop) -> None:
+    users, loader = process(shop, UNIQUE), process(shop).raw
     users.insert_one(User("a"))
-    process(shop).raw.drop_index("email_1")
-    for writer in (users, users, process(shop, UNIQUE)):
-        writer.insert_one(User("a"))
-    assert caplog.text.count("unique index email_1 of shop.users is absent") == 2
-    with pytest.raises(zkv.DocumentError, match="duplicates"):
-        users.ensure_indexes()
+    for writer in (users, process(shop, UNIQUE)):
+        loader.drop_index("email_1")
+        with pytest.raises(zkv.DocumentError, match="E11000"):
+            writer.insert_one(User("a"))
+    loader.drop_index("email_1")
+    loader.insert_one({"email": "a"})
+    with pytest.raises(zkv.DocumentError, match="delete the duplicates") as refused:
+        users.insert_one(User("b"))
+    assert refused.value.code == 67
     users.delete_many({})
     users.ensure_indexes()
     assert "email_1" in users.raw.index_information()
+
+
+def test_a_retired_index_that_a_migration_has_brought_back_is_built_again(shop: Shop) -> None:
+    users = process(shop, UNIQUE)
+    users.insert_one(User("a"))
+    migrate(shop, process(shop))
+    users.insert_one(User("b"))
+    migrate(shop, users)
+    process(shop).raw.drop_index("email_1")
+    with pytest.raises(zkv.DocumentError, match="E11000"):
+        users.insert_one(User("a"))
 
 
 @pytest.mark.parametrize("is_same_client", [False, True])

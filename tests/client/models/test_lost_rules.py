@@ -1,13 +1,15 @@
 """A migration names the unique rules and the searches that it turns off."""
 
 from dataclasses import dataclass, field, make_dataclass
-from typing import Any
+from datetime import time
+from typing import Annotated, Any
 from uuid import UUID, uuid4
 
 import pytest
+from pydantic import AfterValidator, create_model
 
 import zkv
-from tests.client.models.memory_database import database
+from tests.client.models.memory_database import database, refused
 from tests.documents.store.shop import USERS, Shop
 from zkv import Index
 from zkv.client.documents.blocking import _run
@@ -49,10 +51,12 @@ def release(shop: Shop, model: Any, *indexes: Index) -> Any:
     return database(shop).collection("users", model, indexes=indexes)
 
 
-def migrate(users: Any, *migrations: Any, check: bool = False, prune: bool = False) -> MigrationReport:
+def migrate(
+    users: Any, *migrations: Any, check: bool = False, prune: bool = False, stopped: bool = False
+) -> MigrationReport:
     report, declared = (
         MigrationReport(check),
-        DeclaredCollection([users._declared], list(migrations), [users._declared.indexes]),
+        DeclaredCollection([users._declared], list(migrations), [users._declared.indexes], old_release_stopped=stopped),
     )
     run = CollectionRun(users._scope.client_store(), USERS, declared, report)
     _run(users._scope, run.documents(lambda *_: None, prune=prune))
@@ -137,14 +141,69 @@ def test_a_narrower_search_is_a_warning(new: list[Index]) -> None:
 def test_a_rule_that_the_old_release_escapes_is_a_problem(old: list[Index], new: Index) -> None:
     shop = deployed(*old)
     users = release(shop, user_with("deleted", bool, False), new)
-    problems = migrate(users, check=True, prune=True).problems
-    assert [(one.kind, one.what, one.examples) for one in problems] == [("weakened", OLD_DUPLICATES, ["1"])]
-    report = migrate(users, prune=True)
-    assert report.passed
-    assert OLD_DUPLICATES in whats(report.warnings)
+    before = users.raw.index_information(), users.raw.find().to_list()
+    for check in (True, False, False):
+        problems = migrate(users, check=check, prune=True).problems
+        assert [(one.kind, one.what, one.examples) for one in problems] == [("weakened", OLD_DUPLICATES, ["1"])]
+    assert (users.raw.index_information(), users.raw.find().to_list()) == before
+    for check in (True, False):
+        assert not migrate(users, check=check, prune=True, stopped=True).problems
     assert migrate(users, check=True).passed
-    release(shop, User, *old).insert_one(User(2, EMAIL))
-    assert users.count_documents({"email": EMAIL, **LIVE}) == 2
+
+
+@pytest.mark.parametrize("new", [unique(partialFilterExpression=LIVE), unique("email", "deleted")])
+def test_the_old_model_is_refused_if_an_empty_collection_has_passed(new: Index) -> None:
+    old = release(shop := deployed(unique()), User, unique())
+    old.delete_many({})
+    assert migrate(release(shop, user_with("deleted", bool, False), new)).passed
+    with refused("needs a field that this model lacks"):
+        old.insert_one(User(2, EMAIL))
+
+
+def test_the_old_model_writes_beside_a_rule_that_needs_no_default() -> None:
+    old = release(shop := deployed(unique()), User, unique())
+    assert migrate(release(shop, user_with("gone", str | None, None), unique("email", "gone"))).passed
+    old.insert_one(User(2, "other"))
+    with pytest.raises(zkv.DocumentError, match="E11000"):
+        old.insert_one(User(3, EMAIL))
+
+
+Lower = create_model("Lower", id=int, email=Annotated[str, AfterValidator(str.lower)])
+READ_OTHERWISE = {
+    "a default": ({}, create_model("New", id=int, email=(str, "a")), "a"),
+    "a validator": ({"email": "A"}, Lower, "a"),
+    "a type that is stored as text": ({"email": "10:00"}, create_model("New", id=int, email=time), time(10)),
+}
+
+
+@pytest.mark.parametrize("name", READ_OTHERWISE)
+@pytest.mark.parametrize("old", [[], [unique()]], ids=["new index", "old index"])
+@pytest.mark.parametrize("large", [1, 10])
+def test_inserts_wait_until_the_index_has_the_values_of_reads(
+    name: str, old: list[Index], large: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("zkv.documents.store.index_builds.declarations.LARGE_DOCUMENTS", large)
+    stored, model, value = READ_OTHERWISE[name]
+    earlier = release(shop := Shop(), User, *old)
+    earlier.ensure_indexes()
+    earlier.raw.insert_one({"_id": 1, **stored})
+    users = release(shop, model, unique())
+    with refused("zkv migrate"):
+        users.insert_one(model(id=2, email=value))
+    lower = migration_of({"email": "A"}, lambda one: one.update(email="a"), users._scope.types, "exact")
+    assert whats(migrate(users, lower).problems) == [OLD_DUPLICATES]
+    assert migrate(users, lower, stopped=True).passed
+    with pytest.raises(zkv.DocumentError, match="E11000"):
+        users.insert_one(model(id=2, email=value))
+
+
+@pytest.mark.parametrize("index", [unique(), Index("email", name="rule")])
+def test_an_indexed_value_that_a_validator_changes_is_a_problem(index: Index) -> None:
+    users = release(deployed(index), Lower, index)
+    users.raw.insert_one({"_id": 2, "email": "A"})
+    for check in (True, False):
+        problems = migrate(users, check=check, stopped=True).problems
+        assert whats(problems) == ["the index rule lacks the value that a read returns"]
 
 
 def test_a_later_release_can_change_the_index() -> None:
@@ -159,7 +218,6 @@ def test_a_later_release_can_change_the_index() -> None:
 HARMLESS = {
     "a filter by None": (user_with("gone", str | None, None), [unique(partialFilterExpression={"gone": None})]),
     "the old index stays": (user_with("deleted", bool, False), [unique(name="live", partialFilterExpression=LIVE)]),
-    "another type": (user_with("email", UUID, field()), [unique()]),
     "a generated key": (user_with("token", UUID | None, field(default_factory=uuid4)), [unique("token")]),
     "a locale": (user_with("locale", str, "es"), [TEXT]),
     "an unindexed language": (user_with("note", Note, field(default_factory=Note)), [TEXT]),
@@ -185,20 +243,24 @@ def test_a_function_may_move_documents_into_a_rule_unless_that_had_them(old: Any
     assert whats(migrate(users, activate, check=True).problems) == expected
 
 
-@pytest.mark.parametrize(
-    ("model", "index"),
-    [
-        *[(user_with("language", str | None, value), TEXT) for value in ("es", "en", "pl", None)],
-        (user_with("note", Note, field(default_factory=Note)), Index([("note.text", "text")], name="about_text")),
-    ],
-)
-def test_a_new_field_named_language_is_a_problem(model: Any, index: Index) -> None:
-    problems = migrate(release(deployed(TEXT), model, index), check=True).problems
-    assert whats(problems) == ["the new field `language` chooses the language in the text index about_text"]
+@pytest.mark.parametrize("language", ["es", "pl"])
+@pytest.mark.parametrize("old", [TEXT, Index(TEXT.keys, language_override="language")], ids=["declared", "stored"])
+def test_a_new_field_named_language_changes_no_search(language: str, old: Index) -> None:
+    model = user_with("language", str, language)
+    users = release(deployed(old), model, TEXT)
+    users.ensure_indexes()
+    assert users.raw.count_documents({"$text": {"$search": "service"}}) == 1
+    for check in (True, False):
+        assert not migrate(users, check=check).problems
+    users.insert_one(model(2, EMAIL))
+    assert users.count_documents({"$text": {"$search": "consult"}}) == 2
 
 
-def test_a_language_that_was_always_stored_is_no_problem() -> None:
+def test_a_language_that_the_index_has_used_needs_a_decision() -> None:
     shop, model = Shop(), user_with("language", str, "es")
-    release(shop, model, TEXT).insert_one(model(1, EMAIL))
-    newer = make_dataclass("User", [("age", int, 0)], bases=(model,))
-    assert not migrate(release(shop, newer, TEXT), check=True).problems
+    intended = release(shop, model, Index(TEXT.keys, language_override="language"))
+    intended.insert_one(model(1, EMAIL))
+    for check in (True, False):
+        problems = migrate(release(shop, model, TEXT), check=check).problems
+        assert whats(problems) == ["the field `language` chooses the language in the text index about_text"]
+    assert migrate(intended, check=True).passed

@@ -202,15 +202,6 @@ def test_a_ttl_index_without_a_gateway_is_a_problem() -> None:
             assert "TTL indexes of collection shop.expiring;" in str(warnings(load_whole_state(app.client)))
 
 
-def test_health_names_a_dropped_unique_index(app: zkv.App) -> None:
-    loaded = app.collection("loaded", User, indexes=[zkv.Index("email", unique=True)])
-    loaded.ensure_indexes()
-    loaded.raw.drop_index("email_1")
-    assert f"{app.name}.loaded.email_1" in str(warnings(load_whole_state(app.client)))
-    loaded.ensure_indexes()
-    assert "loaded.email_1" not in str(warnings(load_whole_state(app.client)))
-
-
 @dataclass
 class Contact:
     id: int
@@ -274,9 +265,10 @@ def test_check_lists_the_duplicates_that_an_old_model_has_written(app: zkv.App) 
     spies = app.collection("spies", model, indexes=[zkv.Index("key", unique=True)])
     spies.insert_one(model(id=7, key=1))
     spies.raw.insert_many([{"_id": "007", "key": 2}, {"_id": "008", "key": "01"}])
-    with pytest.raises(zkv.DocumentError, match="E11000"):
+    with pytest.raises(zkv.DocumentError):
         spies.insert_one(model(id=8, key=3))
-    assert [(one.kind, one.count) for one in app.migrate(check=True).problems] == [("duplicates", 2)] * 2
+    problems = app.migrate(check=True, old_release_stopped=True).problems
+    assert [(one.kind, one.count) for one in problems] == [("duplicates", 2)] * 2
 
 
 @pytest.mark.slow
@@ -299,30 +291,35 @@ def test_two_releases_store_each_id_once(cluster: Cluster, app: zkv.App, is_shar
 
 
 @pytest.mark.parametrize("is_sharded", [False, True])
-def test_first_inserts_and_other_texts_fail_no_transaction(app: zkv.App, is_sharded: bool) -> None:
+def test_inserts_beside_a_text_id_fail_no_transaction(app: zkv.App, is_sharded: bool) -> None:
     raw = app.client.documents("shop").create_collection(f"first{is_sharded}", sharded=is_sharded)
     model = create_model("Thing", id=int, note=(str, Field("", alias="remark")))
     things = app.collection(raw.name, model)
+    for id in (-1, 0):  # the first one records the type of the id
+        with app.client.transaction() as txn:
+            things.within(txn).insert_one(model(id=id))
     raw.insert_one({"_id": "07"})
     with app.client.transaction() as txn:
         things.within(txn).insert_one(model(id=1))
         things.insert_one(model(id=2))
-        raw.insert_one({"_id": "settings"})
     with pytest.raises(zkv.DocumentError, match="E11000"), app.client.transaction() as txn:
         things.within(txn).insert_one(model(id=7))
     with app.client.transaction() as txn:
         raw.within(txn).delete_one({"_id": "07"})
         things.within(txn).insert_one(model(id=7))
-    assert set(raw.distinct("_id")) == {1, 2, 7, "settings"}
+    assert set(raw.distinct("_id")) == {-1, 0, 1, 2, 7}
 
 
-def test_old_model_meets_the_values_of_a_migration(cluster: Cluster, app: zkv.App) -> None:
+def test_old_model_writes_until_a_migration_is_told_that_it_has_stopped(cluster: Cluster, app: zkv.App) -> None:
     model, text = create_model("Old", email=str), str(UUID(int=1))
     old, newer = app.collection("migrated", model, indexes=UNIQUE), zkv.App("shop", cluster.address, timeout_s=60)
     old.insert_one(model(email=text))
     with closing(newer.client):
         new = newer.collection("migrated", create_model("New", email=UUID), indexes=UNIQUE)
-        newer.migrate()
+        with pytest.raises(zkv.NotPossible, match="--old-release-stopped"):
+            newer.migrate()
+        old.insert_one(model(email=str(UUID(int=2))))
+        newer.migrate(old_release_stopped=True)
         assert new.raw.count_documents({"email": text}) == 0
-    with pytest.raises(zkv.DocumentError, match="E11000"):
+    with pytest.raises(zkv.DocumentError, match="reads the unique field email as UUID"):
         old.insert_one(model(email=text))

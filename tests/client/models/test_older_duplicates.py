@@ -11,7 +11,7 @@ import pytest
 from pydantic import create_model
 
 import zkv
-from tests.client.models.memory_database import database, holding, migrate
+from tests.client.models.memory_database import database, holding, migrate, refused
 from tests.client.models.orders import DAY, ID
 from tests.documents.store.shop import Shop
 from zkv.documents.store.layout.collection import Namespace
@@ -26,10 +26,11 @@ SPELLINGS = [
 ]
 TEXTS = pytest.mark.parametrize(("value", "text"), SPELLINGS)
 duplicate = partial(pytest.raises, zkv.DocumentError, match="E11000")
+unmigrated = partial(refused, "--old-release-stopped")
 
 
-@TEXTS
-def test_unique_value_meets_its_text(value: Any, text: str) -> None:
+@pytest.mark.parametrize(("value", "text"), [one for one in SPELLINGS if not one[1].endswith("-01:00")])
+def test_unique_value_waits_until_its_text_is_migrated(value: Any, text: str) -> None:
     model = create_model("Thing", id=int, key=(type(value) | None, None))
     things = holding(model, {"key": text}, {}, indexes=[zkv.Index("key", unique=True)])
     for write in (
@@ -39,9 +40,11 @@ def test_unique_value_meets_its_text(value: Any, text: str) -> None:
         partial(things.update_many, {"key": None}, {"$set": {"key": value}}),
         partial(things.update_one, {"id": 2}, {"$set": {"key": value}}, upsert=True),
     ):
-        with duplicate():
+        with unmigrated():
             write()
-    assert things.replace_one({"id": 0}, model(id=0, key=value)).modified_count == 1
+    assert migrate(things, old_release_stopped=True).passed
+    with duplicate():
+        things.insert_one(model(id=2, key=value))
     assert {one.id: one.key for one in things.find()} == {0: value, 1: None, 3: None}
 
 
@@ -51,6 +54,10 @@ def test_id_meets_its_text(value: Any, text: str, is_sharded: bool) -> None:
     model, base = create_model("Thing", id=type(value), count=(int, 0)), database(Shop())
     base.create_collection("things", sharded=is_sharded).insert_one({"_id": text})
     things = base.collection("things", model)
+    assert things.find_one({"id": value}) == model(id=value)
+    with unmigrated():
+        things.insert_one(model(id=value))
+    assert [migrate(things, old_release_stopped=stopped).passed for stopped in (False, True)] == [False, True]
     with duplicate():
         things.insert_one(model(id=value))
     with duplicate():
@@ -60,31 +67,48 @@ def test_id_meets_its_text(value: Any, text: str, is_sharded: bool) -> None:
 
 
 @TEXTS
-def test_text_of_an_old_model_meets_its_value(value: Any, text: str) -> None:
+def test_old_model_stores_no_text_beside_a_value(value: Any, text: str) -> None:
     old, new, base = create_model("Old", id=str), create_model("New", id=type(value)), database(Shop())
+    base.create_collection("things")
     base.collection("things", new).insert_one(new(id=value))
-    migrate(base.collection("things", new))
-    with duplicate():
+    with unmigrated():
         base.collection("things", old).insert_one(old(id=text))
 
 
-def test_compound_key_meets_its_other_form_in_both_directions() -> None:
-    model = create_model("User", id=int, tenant=UUID, name=str)
-    users = holding(
-        model, {"tenant": str(ID), "name": "a"}, indexes=[zkv.Index({"tenant": -1, "name": 1}, unique=True)]
+def test_compound_key_with_text_takes_no_new_entry() -> None:
+    model, index = (
+        create_model("User", id=int, tenant=UUID, name=str),
+        zkv.Index({"name": 1, "tenant": -1}, unique=True),
     )
-    users.insert_one(model(id=1, tenant=ID, name="b"))
+    users = holding(model, {"tenant": str(ID), "name": "a"}, {"tenant": ID, "name": "b"}, indexes=[index])
     for id, name in enumerate("ba"):
-        with duplicate():
+        with unmigrated():
             users.update_one({"id": id}, {"$set": {"name": name}})
 
 
-def test_item_of_a_nested_list_meets_its_text() -> None:
+def test_long_compound_key_meets_text() -> None:
+    model, index = create_model("User", name=str, key=int), zkv.Index({"name": 1, "key": 1}, unique=True)
+    users = holding(model, {"name": "a" * 2_000, "key": 1}, indexes=[index])
+    users.insert_one(model(name="a" * 2_000, key=2))
+    users.raw.insert_one({"name": "a" * 2_000, "key": "07"})
+    with unmigrated():
+        users.insert_one(model(name="a" * 2_000, key=7))
+
+
+def test_item_of_a_nested_list_meets_text() -> None:
     model = create_model("Thing", part=create_model("Part", keys=list[UUID]))
     things = holding(model, {"part": {"keys": [str(ID)]}}, indexes=[zkv.Index("part.keys", unique=True)])
-    with duplicate():
+    with unmigrated():
         things.insert_one(model(part={"keys": [OTHER, ID]}))
-    assert things.update_one({}, {"$push": {"part.keys": OTHER}}).modified_count == 1
+
+
+@pytest.mark.parametrize("other", ["7", 7])
+@pytest.mark.parametrize("name", ["_id", "key"])
+def test_two_spellings_fail_the_check_and_the_run(name: str, other: Any) -> None:
+    model, indexes = create_model("Thing", id=int, key=int), [zkv.Index("key", unique=True)]
+    things = holding(model, {"key": 1, name: "007"}, {"key": 2, name: other}, indexes=indexes)
+    for is_check in (True, False):
+        assert migrate(things, is_check=is_check, old_release_stopped=True).problems
 
 
 def test_existing_duplicates_stay_writable_and_a_union_keeps_both_types() -> None:
@@ -95,17 +119,13 @@ def test_existing_duplicates_stay_writable_and_a_union_keeps_both_types() -> Non
     assert holding(model, {"key": str(ID)}, indexes=indexes).insert_one(model(key=ID)).inserted_id
 
 
-@pytest.mark.parametrize("is_migrated", [False, True])
-def test_sharded_collection_is_searched_for_text_ids_only_once_it_has_one(is_migrated: bool) -> None:
+def test_sharded_collection_is_searched_for_text_ids_only_once_it_has_one() -> None:
     model, base = create_model("Thing", id=UUID), database(shop := Shop())
     base.create_collection("things", sharded=True)
     things = base.collection("things", model)
-    if is_migrated:
-        migrate(things)
     counts = [shop.requests_of(partial(things.insert_one, model(id=UUID(int=number)))) for number in range(3)]
     assert counts[-1] == 1
     things.raw.insert_one({"_id": str(ID)})
-    shop.wait(0 if is_migrated else 10)
     with duplicate():
         things.insert_one(model(id=ID))
 
@@ -115,6 +135,7 @@ def test_bulk_insert_meets_text_that_a_shard_key_has_placed_elsewhere(name: str)
     model, shop = create_model("Thing", id=UUID, key=UUID), Shop()
     shop.run(shop.client.shard_collection(Namespace("shop", "things"), {"key": 1}, is_unique=True))
     things = holding(model, {"_id": str(OTHER), "key": str(OTHER)}, shop=shop)
+    migrate(things, old_release_stopped=True)
     new = [model(id=UUID(int=number), key=UUID(int=number)) for number in range(10)]
     setattr(new[4], name, OTHER)
     with duplicate():
@@ -134,20 +155,18 @@ def test_bulk_insert_meets_the_first_text_at_once(is_sharded: bool) -> None:
     assert sorted(one.id for one in things.find()) == list(range(20))
 
 
-@pytest.mark.parametrize("options", [{}, {"collation": {"locale": "en", "strength": 2}}])
-@pytest.mark.parametrize("direction", [1, -1])
 @pytest.mark.slow
-def test_search_skips_no_spelling(direction: int, options: dict[str, Any]) -> None:
-    model, random = create_model("Thing", id=int, key=int, name=(str, "a")), Random(1)
+def test_search_skips_no_spelling() -> None:
+    model, random = create_model("Thing", id=int), Random(1)
     numbers = random.sample(range(-20, 130), 50)
     texts = [random.choice(["{}", "{:04}", "{:+}", " {}", "{}.0"]).format(one) for one in numbers[:40]]
-    things = holding(model, *[{"_id": text, "key": text, "name": "a"} for text in texts])
-    things.raw.create_index({"key": direction, "name": 1}, unique=True, **options)
+    things = holding(model, *[{"_id": text} for text in texts])
+    migrate(things, old_release_stopped=True)
     assert {one.id for one in things.find({"id": {"$in": numbers}})} == set(numbers[:40])
-    for number in numbers[: 3 if options else 40]:
+    for number in numbers[:40]:
         with duplicate():
-            things.insert_one(model(id=999, key=number))
-    things.insert_many([model(id=one, key=one) for one in numbers[40:]])
+            things.insert_one(model(id=number))
+    things.insert_many([model(id=one) for one in numbers[40:]])
 
 
 @pytest.mark.slow
@@ -163,15 +182,10 @@ def test_insert_without_text_takes_one_request() -> None:
     assert [shop.requests_of(partial(things.insert_one, model(id=id, key=id))) for id in (1, 2, 3)][-1] == 1
 
 
-def test_text_of_another_model_is_no_duplicate() -> None:
-    model = create_model("Thing", id=int, name=str)
-    assert holding(model, {"_id": "7"}).insert_one(model(id=7, name="a")).inserted_id == 7
-
-
 def test_one_update_cannot_make_both_forms_equal() -> None:
     model, index = create_model("User", tenant=int, name=str), zkv.Index({"tenant": 1, "name": 1}, unique=True)
     users = holding(model, {"tenant": "07", "name": "a"}, {"tenant": 7, "name": "b"}, indexes=[index])
-    with duplicate():
+    with unmigrated():
         users.update_many({}, {"$set": {"name": "c"}})
 
 

@@ -1,6 +1,5 @@
 """Operations that stop between their requests, and checks of all rows of a store."""
 
-import re
 from collections.abc import Callable, Iterator
 from itertools import count
 from typing import Any
@@ -31,7 +30,6 @@ from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.writing.unique_keys import entry_key
 from zkv.errors import ZkvError
 
-_ABSENT_INDEX = re.compile(CATALOGUE_FAILURES + rb"[0-9a-f]{16,17}/b.{16}", re.DOTALL)
 SIZES = ("PAGE_ROWS", "FIRST_PAGE_ROWS", "BUILD_PAGE_ROWS", "MODIFY_PAGE_ROWS", "GARBAGE_PAGE_ROWS", "DROP_REQUESTS")
 
 
@@ -121,9 +119,8 @@ def rest_of(cursor: Cursor, batch: int = 100) -> Steps[list[dict[str, Any]]]:
 def expire_leases(shop: Shop) -> None:
     """Let the time of all leases pass."""
     for key in [key for key in shop.memory.keys if key.startswith((CATALOGUE_LEASES, CATALOGUE_FAILURES))]:
-        if not _ABSENT_INDEX.match(key):
-            assert shop.memory.ttls[key]
-            shop.memory.store(key, None)
+        assert shop.memory.ttls[key]
+        shop.memory.store(key, None)
 
 
 def keep_house(shop: Shop) -> None:

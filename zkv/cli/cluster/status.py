@@ -10,7 +10,6 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.gateways import show_gateways
 from zkv.cli.render import human_bytes, print_json, show_rows, show_table
-from zkv.client.documents.absent_indexes import with_absent_indexes
 from zkv.client.documents.unserved_ttl import UnservedTtl
 from zkv.client.runners import run
 from zkv.core.apps.tasks.inventory import stored_queues
@@ -301,7 +300,6 @@ def load_whole_state(client: zkv.Client, app: str | None = None) -> ClusterState
     state = read_until_caught_up(lambda: load_cluster_state(client), time.monotonic, time.sleep)
     state = run(client.ask, with_gateways(state), GATEWAYS_S)
     state = run(client.ask, UnservedTtl().added_to(state, time.monotonic()), GATEWAYS_S)
-    state = run(client.ask, with_absent_indexes(state), GATEWAYS_S)
     if app is not None:
         if state.map.table(apps.TABLE) is None or not run(client.ask, stored_queues(app)):
             return replace(state, tasks_error=f"app {app} has no job, worker or schedule; check its name")

@@ -7,11 +7,10 @@ from typing import Any, Final
 
 from zkv.client.migrations.declarations import DeclaredCollection
 from zkv.client.migrations.forms import in_form
-from zkv.client.migrations.lost_rules import ReleaseComparison, ended_rules
+from zkv.client.migrations.lost_rules import ReleaseComparison, Weakened, ended_rules
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
-from zkv.client.migrations.stored_names import with_own_names
+from zkv.client.migrations.stored_names import STOP_OLD_RELEASE, with_own_names
 from zkv.client.models.methods import Declaration
-from zkv.client.models.text_twins import common_readers
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
@@ -41,36 +40,42 @@ class CollectionRun:
         self._models = [one.in_database(namespace.database) if declared.per_tenant else one for one in declared.models]
         self._forms = [one.form for one in self._models]
         self._kept: dict[bytes, set[str]] = {}  # for each `_id` of the page, the fields that `in_form` has kept
-        self._specs = declared.specs
-        self._indexes = store.index_migration(namespace, self._specs)
+        self._indexes = store.index_migration(namespace, declared.specs)
+        self._is_weakened = False  # a problem keeps all indexes as they are
 
-    def text_marks(self) -> Steps[None]:
-        """Record where the models read text as another type, and which of these fields have text."""
-        if self._forms and not self._report.is_check:
-            yield from self._store.renew_text_marks(self._namespace, partial(common_readers, self._forms))
+    def _text_marks(self, *, writes: bool) -> Steps[None]:
+        """Record where the models read text as another type. From then on, other models store no text there."""
+        writes, may_change = writes and not self._report.is_check, self._declared.old_release_stopped
+        if self._forms:
+            marks = self._store.renew_text_marks(self._namespace, self._forms, writes=writes, may_change=may_change)
+            for path in (yield from marks):
+                what = f"the unique field {path} changes between text and another type"
+                self._report.problems.append(MigrationFinding("weakened", self._name, what, detail=STOP_OLD_RELEASE))
+                self._is_weakened = True
 
     def documents(self, progress: Progress, *, prune: bool = False) -> Steps[None]:
         """Run the migrations, and store the documents in their form. A check looks for duplicates instead."""
         store, report = self._store, self._report
         existing: Sequence[DuplicateFinder] = ()
         new: Sequence[DuplicateFinder] = ()
-        of_ids = {}
+        forms = {one.mapping.model: one.form for one in self._models if one.form.reads_text_ids}
+        of_ids = {one: finder_of_ids(store) for one in forms.values()}
+        yield from self._text_marks(writes=self._declared.old_release_stopped)
         if report.is_check:
-            forms = {one.mapping.model: one.form for one in self._models if one.form.reads_text_ids}
-            of_ids = {one: finder_of_ids(store) for one in forms.values()}
             existing = yield from finders_of_existing(store, self._namespace)
             with suppress(DocumentError):  # `indexes` reports it
                 new = yield from self._indexes.duplicate_finders()
         releases = yield from self._release_comparison(prune=prune)
-        weakened = report.problems if report.is_check else report.warnings  # the old release may have been stopped
+        if releases.ends_languages:
+            yield from self._replace_text_index(releases)
         read, total = 0, (yield from store.count(self._namespace))
 
         def add_page(outcomes: Sequence[Outcome]) -> None:
             nonlocal read
             for outcome in each(outcomes):
-                self._count(outcome)
-                for finding in releases.differences(outcome):
-                    count_in(weakened, finding, [shown(outcome.document["_id"])])
+                for finding in releases.misread(outcome.document) if self._count(outcome) else ():
+                    self._is_weakened = True
+                    count_in(report.problems, finding, [shown(outcome.document["_id"])])
                 for finder in (*existing, *new):
                     self._add_to(finder, outcome.document)
                 for reader, finder in of_ids.items():
@@ -82,16 +87,41 @@ class CollectionRun:
         models = list({(one.mapping.model, one.mapping.times): one for one in self._models}.values())
         form, settled = partial(self._in_form, models), partial(self._with_own_names, models, moves=False)
         migrations, writes = self._declared.migrations, not report.is_check
-        yield from migrate_documents(store, self._namespace, migrations, form, add_page, writes=writes, settled=settled)
+        approve = (lambda _: None) if self._declared.old_release_stopped else releases.require_same_rules
+        yield from migrate_documents(
+            store, self._namespace, migrations, form, add_page, writes=writes, settled=settled, approve=approve
+        )
+        if writes and not self._is_weakened:
+            yield from self._text_marks(writes=True)
         # Without a step, they could only find a key that has moved to another document during the scan.
         if any(step.subject == self._name for step in report.steps):
             self._add_duplicates(existing, "existing unique index")
         self._add_duplicates([*new, *of_ids.values()], "unique index")
 
+    def _replace_text_index(self, releases: ReleaseComparison) -> Steps[None]:
+        """Replace an index that reads the field `language`, before the documents can get that field."""
+
+        def add_page(outcomes: Sequence[Outcome]) -> None:
+            for outcome in each(outcomes):
+                for finding in releases.ended_languages(outcome.document):
+                    self._is_weakened = True
+                    count_in(self._report.problems, finding, [shown(outcome.document["_id"])])
+
+        yield from migrate_documents(self._store, self._namespace, (), lambda one: one, add_page, writes=False)
+        if not self._is_weakened and not self._report.is_check:
+            specs = [spec for spec in self._declared.specs if "text" in spec["key"].values()]
+            migration = self._store.index_migration(self._namespace, specs)
+            with suppress(DocumentError):  # `indexes` reports it
+                changed = (yield from migration.differences()).changed
+                before, after = yield from migration.before_and_after(prune=False)
+                yield from migration.apply()
+                self._report.steps += self._of_indexes("replace", changed)
+                self._report.warnings += ended_rules(self._name, before, after)
+
     def _release_comparison(self, *, prune: bool) -> Steps[ReleaseComparison]:
         with suppress(DocumentError):  # `indexes` reports it
             before, after = yield from self._indexes.before_and_after(prune=prune and self._declared.declares_indexes)
-            return ReleaseComparison(self._name, before, after, self._specs)
+            return ReleaseComparison(self._name, before, after, self._forms)
         return ReleaseComparison(self._name, (), (), ())
 
     def _in_form(self, models: Sequence[Declaration[Any]], document: Document) -> Document:
@@ -112,7 +142,7 @@ class CollectionRun:
 
     def indexes(self, *, prune: bool) -> Steps[None]:
         """Build, replace and prune the indexes. A collection that declares none, as one of dicts, keeps all."""
-        if not self._declared.declares_indexes:
+        if self._is_weakened or not self._declared.declares_indexes:
             return
         report = self._report
         try:
@@ -130,7 +160,8 @@ class CollectionRun:
         report.warnings += ended_rules(self._name, before, after)
         yield from self._undeclared_indexes(found.undeclared, prune=prune)
         if not report.is_check:
-            yield from self._indexes.forget_absent(prune=prune)
+            if found.missing or found.changed:
+                yield from self._text_marks(writes=True)
             yield from self._store.renew_guard_indexes(self._namespace, self._forms, prune=prune)
 
     def _undeclared_indexes(self, names: list[str], *, prune: bool) -> Steps[None]:
@@ -158,7 +189,9 @@ class CollectionRun:
     def _of_indexes(self, verb: str, names: Sequence[str]) -> list[MigrationFinding]:
         return [MigrationFinding("index", self._name, f"{verb} the index {name}") for name in names]
 
-    def _count(self, outcome: Outcome) -> None:
+    def _count(self, outcome: Outcome) -> bool:
+        """Add the findings of one document. Returns whether a read can still differ from what is stored."""
+
         def count(findings: list[MigrationFinding], kind: str, what: str, detail: str = "") -> None:
             finding = MigrationFinding(kind, self._name, what, detail=detail)
             count_in(findings, finding, map(shown, [outcome.document["_id"]]))
@@ -167,12 +200,14 @@ class CollectionRun:
             count(self._report.steps, "migration", f"run {name}")
         if outcome.has_new_form:
             count(self._report.steps, "form", "store in the model's form")
-        for field in sorted(self._kept.pop(encode({"": outcome.document["_id"]}), ())):
+        kept = self._kept.pop(encode({"": outcome.document["_id"]}), ())
+        for field in sorted(kept):
             count(self._report.kept, "form", f"a read changes the stored value of {field}", _KEPT)
-        if (rejection := outcome.rejection) is not None:
-            count(
-                self._report.problems,
-                "invalid" if rejection.is_invalid else "failed",
-                rejection.problem,
-                rejection.what,
-            )
+        if isinstance(rejection := outcome.rejection, Weakened):
+            self._is_weakened = True
+            count(self._report.problems, "weakened", rejection.problem, rejection.what)
+            return False
+        if rejection is not None:
+            kind = "invalid" if rejection.is_invalid else "failed"
+            count(self._report.problems, kind, rejection.problem, rejection.what)
+        return bool(kept) or rejection is not None

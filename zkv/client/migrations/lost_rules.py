@@ -4,17 +4,20 @@ An index can stop doing its work in two ways:
 
 - Its definition ends, and no remaining index does the same work. The code asks for that, so it is only a warning.
 - It treats a document in another way once that is migrated. The old release goes on storing documents as they are now,
-  so the two releases do not get the same rule. The stored documents show this, and no model is examined.
+  so the two releases do not get the same rule. Such a document stays as it is, so that each later run finds it too.
 """
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from zkv.client.migrations.report import MigrationFinding
+from zkv.client.migrations.stored_names import STOP_OLD_RELEASE
+from zkv.client.models.form import ModelForm
+from zkv.client.models.readings import as_read, escapes
 from zkv.documents.errors import DocumentError
-from zkv.documents.migrations import Outcome
-from zkv.documents.store.index_builds.declarations import Specs
+from zkv.documents.migrations import Outcome, Rejected
+from zkv.documents.store.indexes.declared import NO_LANGUAGE
 from zkv.documents.store.indexes.entries import entries_of
 from zkv.documents.store.indexes.specs import conditions_of
 from zkv.documents.store.layout.bson_codec import Document
@@ -23,12 +26,10 @@ from zkv.documents.text.fields import TextFields
 
 _SEARCHES: Final = ("text", "2d", "2dsphere")
 _OVERRIDE: Final = "language_override"
-_BEFORE_THE_INDEX: Final = (
-    "deploy and migrate the fields first, and change the index in a later release; "
-    "or stop the old release, and run `zkv migrate`"
-)
+_BEFORE_THE_INDEX: Final = f"{STOP_OLD_RELEASE}; for a new field, you can instead change the index in a later release"
+_STORE_IT: Final = "store the value that a read returns by a migration, or remove the index"
 _NAME_THE_OVERRIDE: Final = (
-    "store the field under another name, or give the text index the `language_override` that you mean"
+    'declare `language_override="language"` to keep that, or the name of an unused field to end it'
 )
 
 
@@ -65,42 +66,62 @@ def _paths(index: Index) -> set[str]:
     return {path for path, _ in index.fields}
 
 
-class ReleaseComparison:
-    """Compares how the indexes `after` a migration treat a document as it is stored now, and as it is migrated."""
+class Weakened(Rejected):
+    """An index would stop doing its work if this document were migrated."""
 
-    def __init__(self, collection: str, before: Sequence[Index], after: Sequence[Index], specs: Specs) -> None:
-        self._collection = collection
+
+class ReleaseComparison:
+    """Compares how the indexes `after` a migration treat a document as it is stored, migrated, and read by `forms`."""
+
+    def __init__(
+        self, collection: str, before: Sequence[Index], after: Sequence[Index], forms: Sequence[ModelForm[Any]]
+    ) -> None:
+        self._collection, self._after, self._forms = collection, after, forms
         self._old_rules = [one for one in before if one.is_unique]
         self._rules = [one for one in after if one.is_unique]
-        is_intended = any(_OVERRIDE in spec for spec in specs)
-        self._searches = [] if is_intended else [one for one in after if one.kind == "text"]
+        is_neutral = any(one.options.get(_OVERRIDE) == NO_LANGUAGE for one in after)
+        self._searches = [one for one in before if is_neutral and one.options.get(_OVERRIDE) == "language"]
+        self.ends_languages = bool(self._searches)
 
-    def differences(self, outcome: Outcome) -> Iterator[MigrationFinding]:
-        """Name the rules and searches that differ between the two forms of this document."""
-        if outcome.stored is None:
-            return
+    def require_same_rules(self, outcome: Outcome) -> None:
+        """Raise Weakened if the old release could store a duplicate of this changed document."""
+        assert outcome.stored is not None
         for rule in self._rules:
             is_missed = False
             with suppress(DocumentError):  # the search for duplicates reports a document that an index cannot hold
                 is_missed = self._misses_copy(rule, outcome.stored, outcome.document, bool(outcome.migrations))
             if is_missed:
                 what = f"the unique index {rule.name} would accept duplicates from the old release"
-                yield MigrationFinding("weakened", self._collection, what, detail=_BEFORE_THE_INDEX)
+                raise Weakened(what, _BEFORE_THE_INDEX)
+
+    def misread(self, document: Document) -> Iterator[MigrationFinding]:
+        """Name the indexes that lack a value which a model reads in this document."""
+        for index in self._after:
+            with suppress(DocumentError):
+                if not index.kind and any(escapes(form, index, document) for form in self._forms):
+                    what = f"the index {index.name} lacks the value that a read returns"
+                    yield MigrationFinding("weakened", self._collection, what, detail=_STORE_IT)
+
+    def ended_languages(self, stored: Document) -> Iterator[MigrationFinding]:
+        """Name the text index that stems this document in the language of its field, which its successor would not."""
         for index in self._searches:
-            if _names_language(index, outcome.document) and not _names_language(index, outcome.stored):
-                what = f"the new field `{index.options[_OVERRIDE]}` chooses the language in the text index {index.name}"
+            if _names_language(index, stored):
+                what = f"the field `language` chooses the language in the text index {index.name}"
                 yield MigrationFinding("weakened", self._collection, what, detail=_NAME_THE_OVERRIDE)
 
     def _misses_copy(self, rule: Index, stored: Document, migrated: Document, has_function: bool) -> bool:
         """Whether the old release could store the document again beside the migrated one, although both have its key.
 
-        A present rule on the same or on fewer fields shows that they have one key. So do equal values in all fields of
-        the rule, unless a migration function has run, which can have moved the document into the index on purpose.
+        A read of the stored document can show that, and so can a present rule on the same or on fewer fields.
+        So do equal values in all fields of the rule, unless a migration function has run, which can have moved the
+        document into the index on purpose.
         """
         if not entries_of(rule, migrated).values:
             return False
         if any(_paths(one) <= _paths(rule) and _collide(one, stored, migrated) for one in self._rules):
             return False
+        if any(_collide(rule, as_read(form, stored), migrated) for form in self._forms):
+            return True
         keys = [one for one in self._old_rules if _paths(one) <= _paths(rule)]
         if not has_function:
             keys.append(rule._replace(options={**rule.options, "partialFilterExpression": None}))

@@ -55,11 +55,9 @@ def _migrate_shared(
     app: str, runs: list[CollectionRun], progress: Progress, *, check: bool, prune: bool
 ) -> Steps[None]:
     for collection in runs:
-        yield from collection.text_marks()  # from here on, an old model meets the values that replace its texts
         yield from collection.documents(progress, prune=prune)
     if not check:
         # Also if no document has changed: an earlier run may have been killed after its last one.
         yield from drop_results_of_app(app)
     for collection in runs:
         yield from collection.indexes(prune=prune)
-        yield from collection.text_marks()

@@ -17,17 +17,15 @@ from zkv.core.apps.tenants import directory
 from zkv.core.apps.tenants.tenant import KnownTenants, Tenant
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
-from zkv.core.client.request import SCAN, KeyRequest, Request
-from zkv.core.client.scan import Scan, ScanWindow
+from zkv.core.client.request import Request
+from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.documents.collation.scopes import steps_through
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.keys import CATALOGUE_ABSENT
-from zkv.documents.store.reading.intercepted_requests import with_answers, with_requests
-from zkv.documents.store.reading.unchecked_requests import Probing
+from zkv.documents.store.reading.intercepted_requests import with_answers
 from zkv.errors import Conflict, NoSuchTable, NoSuchTenant, ZkvError
 
 T = TypeVar("T")
@@ -138,11 +136,9 @@ class _TenantRun:
             for namespace in self._left:
                 if (yield from self._store.current(namespace)) is not None:
                     runs.append(run := self._run_of(self._store, namespace, self.report))
-                    yield from run.text_marks()
                     yield from run.documents(progress, prune=whole.prune)
             for run in runs:
                 yield from run.indexes(prune=whole.prune)
-                yield from run.text_marks()
         except ZkvError as error:
             self._fail(error)
 
@@ -170,10 +166,8 @@ class _TenantRun:
         run = self._run_of(transaction.store, namespace, report)
 
         def all_steps() -> Steps[None]:
-            yield from run.text_marks()
             yield from run.documents(lambda *_: None, prune=self._whole.prune)
-            yield from with_requests(run.indexes(prune=self._whole.prune), _with_unchecked_marks)
-            yield from run.text_marks()
+            yield from run.indexes(prune=self._whole.prune)
 
         try:
             collection = yield from transaction.within(transaction.store.current(namespace))
@@ -235,12 +229,6 @@ def _without_pauses(steps: Steps[T]) -> Steps[T]:
         return (yield request)
 
     return with_answers(steps, answer_to)
-
-
-def _with_unchecked_marks(request: Request[Any]) -> Request[Any]:
-    """The marks of absent indexes are hints in another shard. A condition on them would need a second phase."""
-    window = request.items[0] if isinstance(request, KeyRequest) and request.kind == SCAN else None
-    return Probing(request) if isinstance(window, ScanWindow) and window.start.startswith(CATALOGUE_ABSENT) else request
 
 
 def _require_small(size: int) -> None:

@@ -16,8 +16,8 @@ from bson import Binary, Decimal128, Int64, ObjectId
 
 from zkv.client.models.conversion import Conversion
 from zkv.client.models.deviations import TextField, deviations, selector, text_field, values_of_factories
-from zkv.client.models.form_checks import FieldChecks
-from zkv.client.models.kinds import has_other_literal
+from zkv.client.models.form_checks import FieldChecks, stored_types
+from zkv.client.models.kinds import has_other_literal, signature_of
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import Field, Refused, converts_objects, has_hooks
 from zkv.client.models.spellings import IN_ANY_DOCUMENT, may_begin, parse_text, with_parsed
@@ -157,6 +157,19 @@ class ModelForm(Generic[M]):
             return (value.isoformat(),) if isinstance(value, date) else ()
         return (str(id),) if type(id) in (int, Int64, Decimal128, ObjectId) else ()
 
+    def text_readers(self, collection: Collection) -> list[TextReader]:
+        """Describe how the model reads text as another type, in `_id` and in the fields of unique indexes."""
+        unique = [path for index in collection.indexes if index.is_unique for path, _ in index.fields]
+        fields = {path: field for path in ("_id", *unique) if (field := self.text_field(path))}
+        tags = tuple(one for one in signature_of(self.mapping.model, self.mapping.fields).tags if not one[2:])
+        return [TextReader(path, field.shape.only.__name__, (), tags) for path, field in fields.items()]
+
+    def may_store_text(self, path: str) -> bool:
+        """Whether the model can store a text at this path. Within a list or an object, it can."""
+        shapes = [one.shape for one in self.mapping.fields if one.stored == path.partition(".")[0]]
+        kinds = {kind for shape in shapes for kind in stored_types(shape, self.mapping.values()) or {str}}
+        return not kinds.isdisjoint((str, list, dict))
+
     def may_begin(self, path: str, value: Any, text: bytes) -> bool:
         """Whether a text that the model reads as this stored value can begin so."""
         field = self.text_field(path)
@@ -166,7 +179,7 @@ class ModelForm(Generic[M]):
         """Return the document with the values that its texts at these paths stand for.
 
         A document that is no valid model can be one of another model. So only its UUIDs and dates count, and only
-        at the paths of the `readers` that a migration has recorded.
+        at the paths of the `readers` that the collection has recorded.
         """
         lens = self.lens(frozenset(paths), True)
         if lens.passes((document,)):

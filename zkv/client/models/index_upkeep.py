@@ -3,20 +3,21 @@
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final, TypeVar
 
 from zkv.client.documents.blocking import Scope
+from zkv.client.models.form import ModelForm
 from zkv.client.models.index_repairs import Repair
 from zkv.client.models.indexes import DeclaredIndexes
+from zkv.client.models.readings import escapes
 from zkv.core.client.steps import Steps
 from zkv.core.formats import tenants
 from zkv.documents.errors import Code, DocumentError, WriteConflict
-from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.known_declarations import Declared, Status
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.first_writes import DOCUMENTS_MAX, FirstWrite
-from zkv.documents.store.index_builds.declarations import Declarations
+from zkv.documents.store.index_builds.declarations import Declarations, Escapes
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import TABLE
@@ -26,6 +27,7 @@ from zkv.errors import AccessDeniedError, CodecError, OutOfDiskSpace, QuotaExcee
 T = TypeVar("T")
 log = logging.getLogger("zkv.models")
 _LACKS_INDEX: Final = "a declared index was dropped during the write"
+_READ_DOCUMENTS_MAX: Final = 200  # in a larger collection, a read builds only the indexes that it may need
 _CANNOT_BUILD: Final = (AccessDeniedError, CodecError, DocumentError, OutOfDiskSpace, QuotaExceeded)
 
 
@@ -47,7 +49,12 @@ class IndexUpkeep:
     _repair: Repair | None = None
 
     def __init__(
-        self, scope: Scope[Any], store: DocumentStore, namespace: Namespace, indexes: DeclaredIndexes, form: Form | None
+        self,
+        scope: Scope[Any],
+        store: DocumentStore,
+        namespace: Namespace,
+        indexes: DeclaredIndexes,
+        form: ModelForm[Any] | None,
     ) -> None:
         self._form = form
         self._store, self._client_store = store, scope.outer_store()
@@ -108,6 +115,10 @@ class IndexUpkeep:
             raise WriteConflict(f"WriteConflict: {_LACKS_INDEX}")
         return (yield from self._prepare_and_write(write, inserted))
 
+    @property
+    def _escapes(self) -> Escapes | None:
+        return None if self._form is None else partial(escapes, self._form)
+
     @cached_property
     def _first_write(self) -> FirstWrite:
         return FirstWrite(self._client_store, self._namespace, self._indexes.specs, self._form)
@@ -149,7 +160,7 @@ class IndexUpkeep:
         declarations = self._declarations_of(self._store)
         collection = yield from declarations.find()
         if collection is None or any(one.blocks for one in declarations.compare(collection)):
-            collection = yield from declarations.build()
+            collection = yield from declarations.build(None, self._escapes)
         for one in declarations.compare(collection):
             if one.blocks:
                 raise DocumentError(self._refusal(collection, one), Code.CannotCreateIndex)
@@ -177,7 +188,7 @@ class IndexUpkeep:
         tried = declarations.known(collection).tried_for_reads
         absent = [one for one in declarations.compare(collection) if one.status is Status.MISSING]
         missing = {one.fingerprint for one in absent if with_ttl or not one.expires}
-        if missing - tried:
+        if missing - tried and (creates or with_ttl or (yield from self._is_quick(collection))):
             try:
                 yield from self._build(with_ttl=with_ttl)
             except _CANNOT_BUILD:
@@ -187,6 +198,11 @@ class IndexUpkeep:
         else:
             yield from self._warn(collection, with_ttl=with_ttl)
             self._indexes.readable = collection
+
+    def _is_quick(self, collection: Collection) -> Steps[bool]:
+        """Whether a build neither waits for another client, nor reads many documents."""
+        is_idle = all(one.is_ready for one in collection.indexes)
+        return is_idle and (yield from self._client_store.count(self._namespace)) < _READ_DOCUMENTS_MAX
 
     def _prepare_and_write(self, write: Callable[[DocumentStore], Steps[T]], inserted: int) -> Steps[T]:
         collection = self._client_store.cached(self._namespace)
@@ -204,7 +220,11 @@ class IndexUpkeep:
                 collection = yield from self._build_from(collection)
         blocking = [one for one in self._declarations.compare(collection) if one.blocks]
         if blocking:
-            self._repair = Repair(self._store, self._namespace, self._refusal(collection, blocking[0]))
+            self._repair = Repair(
+                self._store.in_form(self._form) if self._form else self._store,
+                self._namespace,
+                self._refusal(collection, blocking[0]),
+            )
             return (yield from self._repair.run(lambda: write(self._store)))
         self._indexes.prepared = self._indexes.writable = collection
         return (yield from write(self._store))
@@ -223,8 +243,10 @@ class IndexUpkeep:
             collection = (
                 None if current else (yield from self._outside(self._first_write.commit_alone(with_ttl=with_ttl)))
             )
-            if collection is None:
-                build = self._declarations.build(current, is_explicit=is_explicit, with_ttl=with_ttl)
+            created = () if collection is None else self._declarations.compare(collection)
+            # A concurrent creation can have displaced the records of this one from the cache.
+            if collection is None or any(one.status is Status.UNRECORDED for one in created):
+                build = self._declarations.build(current, self._escapes, is_explicit=is_explicit, with_ttl=with_ttl)
                 collection = yield from self._outside(build)
         finally:
             if self._is_in_transaction:
@@ -246,8 +268,11 @@ class IndexUpkeep:
 
     def _refusal(self, collection: Collection, declared: Declared) -> str:
         failure = self._declarations.known(collection).failures.get(declared.fingerprint)
-        if failure is None or declared.status is Status.DIFFERENT:
+        if declared.status is Status.REMOVED:
+            reason = f"the unique rule of {declared.definition.name} now needs a field that this model lacks"
+            reason += "; use the newer model, or run `zkv migrate` if this code is current"
+        elif failure is None or declared.status is Status.DIFFERENT:
             reason = f"a different index is in the place of {declared.definition.name}; run `zkv migrate` to replace it"
         else:
-            reason = f"{failure.what}, and call ensure_indexes"
+            reason = failure.what
         return f"the declared indexes of {self._namespace} cannot be created: {reason}"

@@ -10,9 +10,10 @@ import msgspec
 
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.queries import Translation
+from zkv.client.models.readings import readings_of
 from zkv.documents.methods import IndexKeys, index_spec, sort_fields
 from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
-from zkv.documents.store.indexes.declared import NULLS_DISTINCT, counts_nulls
+from zkv.documents.store.indexes.declared import NO_LANGUAGE, NULLS_DISTINCT, READINGS, counts_nulls
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import NOT_NULL, Collection
 from zkv.errors import InvalidRequest
@@ -110,6 +111,10 @@ class DeclaredIndexes:
         if options.get("unique") and NULLS_DISTINCT not in options and (len(key) == 1 or options.get("sparse")):
             paths = [translation.path(path)[0] for path in sort_fields(index.keys) if _is_optional(translation, path)]
             _leave_out_none(options, [path for path in paths if path != "_id" and key[path] in (1, -1)])
+        if "text" in key.values():  # else a field named `language` would choose the language of its document
+            options.setdefault("language_override", NO_LANGUAGE)
+        if options.get("unique") and set(key) != {"_id"}:
+            options[READINGS] = readings_of(mapping, key, options.get("partialFilterExpression"))
         return decode(encode(index_spec(key, options)))
 
 

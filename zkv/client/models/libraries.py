@@ -25,6 +25,7 @@ SAMPLES: Final[dict[int, tuple[Any, ...]]] = {  # by the rank of a BSON type, wh
     BOOLEAN: (True,),
     DATE: (datetime(2000, 1, 1, tzinfo=UTC),),
 }
+_NORMALIZING: Final = ("to_lower", "to_upper", "strip_whitespace")
 _NOT_OF_READS: Final = frozenset(
     ("metadata", "serialization", "computed_fields", "json_schema", "json_schema_input_schema", "keys_schema"),
 ) | {"default", "config", "function", "members", "expected", "custom_error_context"}
@@ -112,6 +113,7 @@ class FieldSchema:
         self._leaves = [node for node, is_leaf in nodes if is_leaf]
         self._config = config
         self.converts = any(_converts(node) for node, _ in nodes)
+        self.may_change = self.converts or any(map(_may_change, (config, *(node for node, _ in nodes))))  # a value
         defaults = [node for node, _ in nodes[:2] if node["type"] == "default"]
         self.validates_default = any(one.get("validate_default", config.get("validate_default")) for one in defaults)
 
@@ -164,6 +166,12 @@ def _converts(node: Schema) -> bool:
     if node["type"] == "enum":
         return not _is_of(node["cls"]._missing_, "enum")
     return bool(node["type"] == "json" or node.get("on_error", "raise") != "raise")
+
+
+def _may_change(node: Schema) -> bool:
+    """Whether this node or configuration can return another value than a valid one that it gets."""
+    is_normalizing = any(node.get(prefix + name) for prefix in ("", "str_") for name in _NORMALIZING)
+    return is_normalizing or node.get("type") == "function-after"
 
 
 def _is_of(function: Any, package: str) -> bool:

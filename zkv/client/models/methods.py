@@ -15,7 +15,7 @@ from zkv.client.models.indexes import DeclaredIndexes, Indexes
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.pipeline_results import ModelPipeline
 from zkv.client.models.queries import Translation, equalities
-from zkv.client.models.text_duplicates import BULK_DOCUMENTS, TextDuplicates
+from zkv.client.models.text_duplicates import TextDuplicates
 from zkv.client.models.values import Times
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import Code, DocumentError
@@ -308,17 +308,12 @@ class ModelMethods(Generic[M]):
 
     def _write(self, write: Callable[[CollectionMethods], Steps[T]], *, inserted: int = 0) -> Steps[T]:
         """Run a write of documents. `inserted` is the number of those of an insert, which are valid models."""
-        store, without_text = self._scope.outer_store(), frozenset[str]()
-        cached = store.cached(self._namespace)
-        if cached is not None and not cached.is_in_one_shard and inserted < BULK_DOCUMENTS:
-            search = self._duplicates.paths_without_text(store, cached)
-            without_text = yield from search if self._scope.buffer is None else without_checks(search)
 
         def check(collection: Collection, before: Document | None, after: Document) -> list[TextSearch]:
             self._upkeep.check(collection, before, after)
             if not inserted:
                 self._mapping.check_update(before, after)
-            return self._duplicates.searches(collection, before, after, without_text)
+            return self._duplicates.searches(collection, before, after)
 
         def write_to(target: DocumentStore) -> "Steps[T]":
             checked = target.checking(check, self._form, self._upkeep.counting_nulls)

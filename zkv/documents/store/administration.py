@@ -1,6 +1,6 @@
 """The operations of `DocumentStore` on databases, collections and indexes, and its work in the background."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from zkv.core.access.rules import Right
@@ -11,7 +11,7 @@ from zkv.documents.store.catalogue.rotation import Rotation
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds import builds, declarations, guard_builds, migration, validate_command
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.collection import Collection, Namespace, TextReader
+from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations import (
     collection_commands,
@@ -168,10 +168,10 @@ class Administration:
         return guard_builds.renew_guard_indexes(self._state, namespace, forms, prune=prune)
 
     def renew_text_marks(
-        self, namespace: Namespace, readers_of: Callable[[Collection], list[TextReader]]
-    ) -> Steps[None]:
-        """Store how a model reads text in unique fields, and find out again which of them have text."""
-        return renew_marks(self._state, namespace, readers_of)
+        self, namespace: Namespace, forms: Sequence[Form], *, writes: bool, may_change: bool
+    ) -> Steps[list[str]]:
+        """Store how these forms read text in unique fields. Returns the paths whose type would have to change."""
+        return renew_marks(self._state, namespace, forms, writes=writes, may_change=may_change)
 
     def index_migration(self, namespace: Namespace, specs: Sequence[Mapping[str, Any]]) -> migration.IndexMigration:
         """Return the object whose steps make the indexes match `specs`. Nothing is written yet."""

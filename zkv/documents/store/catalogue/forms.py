@@ -13,7 +13,7 @@ from bson.binary import UUID_SUBTYPE
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.collection import Index, TextReader
+from zkv.documents.store.layout.collection import Collection, Index, TextReader
 from zkv.documents.updates.update import Update
 from zkv.documents.values import encode_key, order
 
@@ -73,21 +73,15 @@ class TextSearch(NamedTuple):
 
     - `prefixes`: those of the keys with text, in each bucket that can have the value.
     - `may_begin`: whether a wanted key can continue so after its prefix. If not, no longer key can.
-    - `accepts`: whether a stored document has the value.
-    - `entry`: the key of the value in its unique index. It is empty for an `_id`.
-    - `can_move`: a write of another field can bring a text into these keys.
-    - `keeps_text`: the write that asks for this search does so.
-    - `is_for_twin`: the write stores a text, and the only prefix is the whole key of the value that it stands for.
-    - `unrecorded`: the readers whose paths need a mark before the write. Such a search does not run.
+    - `accepts`: whether a stored document is wanted.
+    - `path`: `_id`, or a field of a unique index. The first document that is found there ends the search.
+    - `unrecorded`: the readers that need a record or a mark before the write. Such a search does not run.
     """
 
     prefixes: Sequence[bytes]
     may_begin: Callable[[bytes], bool]
     accepts: Callable[[Document], bool]
-    entry: bytes = b""
-    can_move: bool = False
-    keeps_text: bool = False
-    is_for_twin: bool = False
+    path: str = "_id"
     unrecorded: Sequence[TextReader] = ()
 
 
@@ -154,6 +148,19 @@ class Form(Protocol):
     @property
     def ids_need_plan(self) -> bool:
         """Whether an `_id` has stored forms that no `TextSearch` finds cheaply. A miss by `_id` then needs a plan."""
+        ...
+
+    @property
+    def names(self) -> frozenset[str]:
+        """The top-level names of a document in this form."""
+        ...
+
+    def text_readers(self, collection: Collection) -> list[TextReader]:
+        """Describe how the caller reads text as another type, in `_id` and in the fields of unique indexes."""
+        ...
+
+    def may_store_text(self, path: str) -> bool:
+        """Whether the caller can store a text at this path."""
         ...
 
     def other_ids(self, id: Any) -> Sequence[str]:

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import NamedTuple
 
+from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.forms import WantedGuard
 from zkv.documents.store.layout.collection import Collection, Index
 
@@ -12,10 +13,10 @@ class Status(Enum):
     """How a declared index relates to a state of its collection."""
 
     PRESENT = auto()
-    UNRECORDED = auto()  # it is ready, but this client knows of no record
-    REMOVED = auto()  # it has a record, and is absent
-    DIFFERENT = auto()  # it is new, and only a migration replaces the index that is in its place
-    MISSING = auto()  # it is new, and can be built
+    UNRECORDED = auto()  # it is ready, but this client does not know of all its records
+    REMOVED = auto()  # a migration has dropped or replaced it
+    DIFFERENT = auto()  # only a migration replaces the index that is in its place
+    MISSING = auto()  # it can be built
 
 
 class Declared(NamedTuple):
@@ -44,31 +45,35 @@ class FailedBuild(NamedTuple):
 class KnownDeclarations:
     """The knowledge about `collection` and its later states. Indexes appear as their fingerprints.
 
-    No record is deleted while this `holds_for` the collection, so `recorded` is at worst incomplete. `compared` has the
-    last result for each encoded list of specifications, after the state and the number of records that it holds for.
+    `recorded` is at worst incomplete. `retired` has the versions of the index row beside which a record said so, since
+    a later migration can bring the index back. `compared` has the last result for each encoded list of specifications,
+    after the state and the number of records that it holds for.
     """
 
     collection: Collection
     recorded: set[bytes] = field(default_factory=set)
-    retired: set[bytes] = field(default_factory=set)  # by a migration
-    dropped: set[bytes] = field(default_factory=set)  # by this client, which ignores their records
+    retired: dict[bytes, tuple[int, ...]] = field(default_factory=dict)
+    too_large: set[bytes] = field(default_factory=set)  # their builds would take too long for a call
     failures: dict[bytes, FailedBuild] = field(default_factory=dict)
     tried_for_reads: set[bytes] = field(default_factory=set)
     compared: dict[bytes, tuple[Collection, int, list[Declared]]] = field(default_factory=dict)
     reported: set[bytes] = field(default_factory=set)
-    without_text: frozenset[str] = frozenset()  # the paths at which the last search has found no text
-    text_search_due_ms: dict[str, int] = field(default_factory=dict)  # by path
     lacked_guards: set[str] = field(default_factory=set)  # the names of those that are left to a migration
     postponed: dict[tuple[bytes, str], WantedGuard] = field(default_factory=dict)  # a copy of `Form.postponed`
 
     def note_drop(self, fingerprints: set[bytes]) -> None:
-        """Let the next write build these indexes again, if it declares them. Reads leave them absent."""
-        self.dropped |= fingerprints
-        self.recorded -= fingerprints
+        """Let reads leave these indexes absent. The next write builds them again, if it declares them."""
         self.tried_for_reads |= fingerprints
-        self.compared.clear()
 
     def holds_for(self, other: Collection) -> bool:
         """Whether `other` is a state of the same collection, with no drop of all indexes in between."""
         own = self.collection
         return own.cleared_at == other.cleared_at and (other.continues(own) or own.continues(other))
+
+
+def with_way_out(error: DocumentError, known: KnownDeclarations | None) -> DocumentError:
+    """Name `zkv migrate` in the error of a query's plan, if this client has left a declared index to that command."""
+    if known is None or not known.too_large:
+        return error
+    advice = "a collection of this size gets its declared indexes from `zkv migrate`"
+    return DocumentError(f"{error.what}; {advice}", error.code)

@@ -72,6 +72,7 @@ class StoreState(NamedTuple):
     has_read: Callable[[bytes], bool] | None = None  # whether the transaction has found the row with this key
     has_written_in: Callable[[CheckRange], bool] | None = None  # whether it has put or deleted a row in this range
     reads: Reads | None = None  # gets what the queries of the command read
+    builds_until_ms: int | None = None  # see `index_builds.build_leases.within_call`
     given_disk: Disk | None = None  # in place of that of the environment
     allows_disk: bool = True
     fills_timestamps: bool = True  # an insert or a replacement stores the time in place of Timestamp(0, 0)

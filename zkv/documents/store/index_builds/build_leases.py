@@ -1,8 +1,10 @@
 """Lets one client at a time work on an index build, and shows its progress to all others in the value of its lease."""
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from zkv.core.access.rules import Right
+from zkv.core.client.steps import Pause
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.access_rights import Authority
 from zkv.documents.store.catalogue.catalogue import rows_with_prefix
 from zkv.documents.store.catalogue.leases import Lease
@@ -14,9 +16,25 @@ from zkv.documents.store.layout.keys import CATALOGUE_LEASES, index_number_bytes
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 
+CALL_BUILD_MS = 2_000  # after this time, a read or write begins no further page of a build
+_PAUSE_S: Final = 0.05
+
 
 class OtherBuilder(Exception):
     """Another client has the lease of the build."""
+
+
+class LongBuild(DocumentError):
+    """A build takes longer than a read or write may wait."""
+
+    def __init__(self, namespace: Namespace) -> None:
+        what = f"this call needs an index of {namespace} whose build takes too long for it; run `zkv migrate`"
+        super().__init__(what, Code.CannotCreateIndex)
+
+
+def within_call(state: StoreState) -> StoreState:
+    """Return the state for builds that are part of a read or write. They raise LongBuild, and keep their progress."""
+    return state._replace(builds_until_ms=state.environment().now_ms + CALL_BUILD_MS)
 
 
 class BuildProgress(NamedTuple):
@@ -36,9 +54,27 @@ class BuildLease(Lease):
         super().__init__(state, collection.id + index_number_bytes(build), limits.BUILD_LEASE_MS)
         self.done = 0
         self._build = build
+        self._namespace = collection.namespace
+
+    @property
+    def _is_late(self) -> bool:
+        until_ms = self._state.builds_until_ms
+        return until_ms is not None and self._state.environment().now_ms > until_ms
+
+    def wait(self) -> Steps[None]:
+        """Wait until the lease is released or has expired. Raises LongBuild."""
+        while self._state.builds_until_ms is not None and (yield from self.is_held()):
+            if self._is_late:
+                raise LongBuild(self._namespace)
+            yield Pause(_PAUSE_S)
+        if self._state.builds_until_ms is None:
+            yield from super().wait()
 
     def hold(self, collection: Collection) -> Steps[None]:
-        """Take or renew the lease with the present progress, if that is due. Raises OtherBuilder."""
+        """Take or renew the lease with the present progress, if that is due. Raises OtherBuilder or LongBuild."""
+        if self.done and self._is_late and not self._state.is_in_transaction:
+            yield from self.release()
+            raise LongBuild(self._namespace)
         if not self.is_due:
             return
         indexes = [index.listed for index in collection.indexes if index.build == self._build]

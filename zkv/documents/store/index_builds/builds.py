@@ -26,7 +26,6 @@ from zkv.documents.store.catalogue.index_library_versions import (
     is_readable,
 )
 from zkv.documents.store.catalogue.state import StoreState, attempts
-from zkv.documents.store.index_builds.absent_indexes import marks_of_drop
 from zkv.documents.store.index_builds.backfill import Backfill, CannotBuild, progress_key
 from zkv.documents.store.index_builds.build_leases import BuildLease, OtherBuilder
 from zkv.documents.store.indexes.companions import unneeded_companions, with_companions
@@ -146,8 +145,8 @@ def drop_indexes(state: StoreState, namespace: Namespace, wanted: object) -> Ste
         if collection is None:
             raise DocumentError(f"ns not found {namespace}", Code.NamespaceNotFound)
         dropped = _chosen(collection, wanted)
-        records: list[Put | Delete] = [*(yield from marks_of_drop(collection, dropped))]
-        if wanted == "*":  # the next write of a model builds its indexes again: see `declarations`
+        records: list[Put | Delete] = []
+        if wanted == "*":  # afterwards, the collection has no trace of these indexes
             records += [Delete(record_key(collection, index)) for index in collection.ready_indexes]
             collection = collection._replace(cleared_at=collection.next_index)
         if not dropped or (yield from remove(state, collection, dropped, records)):

@@ -14,7 +14,6 @@ from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.catalogue import check, read_rows
 from zkv.documents.store.catalogue.state import StoreState, attempts
-from zkv.documents.store.index_builds.absent_indexes import delete_marks
 from zkv.documents.store.index_builds.builds import await_build, remove, try_build
 from zkv.documents.store.index_builds.declarations import Specs, definitions
 from zkv.documents.store.index_builds.duplicates import DuplicateFinder
@@ -26,12 +25,14 @@ from zkv.documents.store.indexes.declared import (
     is_same,
     is_same_declaration,
     optional_key,
+    reading_fingerprints,
     record_key,
     required_paths,
 )
 from zkv.documents.store.indexes.specs import is_related, numbered
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
+from zkv.documents.store.layout.keys import DECLARED
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.writing.second_nulls import without_optional_nulls
 
@@ -90,7 +91,10 @@ class IndexMigration:
         return before, after
 
     def apply(self) -> Steps[None]:
-        """Build the missing indexes, and replace the changed ones. If a build fails, all old indexes stay."""
+        """Build the missing indexes, and replace the changed ones. If a build fails, all old indexes stay.
+
+        The caller has made sure that the unique indexes have the values that the models read.
+        """
         first: Collection | None = None
         for _ in attempts():
             collection, wanted = yield from self._read()
@@ -130,13 +134,6 @@ class IndexMigration:
                 dropped.append(undeclared[0].name)
         return dropped
 
-    def forget_absent(self, *, prune: bool) -> Steps[None]:
-        """End the warnings about absent indexes that a declared one has replaced, and with `prune` about all others."""
-        collection, wanted = yield from self._read()
-        if collection.id and all(_source(collection, index) is not None for index in wanted):
-            names = {index.name for index in wanted}
-            yield from delete_marks(collection, lambda name: prune or name in names)
-
     def _read(self) -> Steps[tuple[Collection, list[Index]]]:
         """Return the current collection, which has no id if it is absent, and the indexes that it should have."""
         found = yield from self._state.catalogue.current(self._namespace)
@@ -155,7 +152,9 @@ class IndexMigration:
             final[source.number] = source._replace(name=index.name, options=index.options)
         outdated = [one for one in collection.ready_indexes if _competes(one, wanted)]
         outdated = [one for one in outdated if not any(is_same(one, index) for index in wanted)]
+        readings = {one for index in wanted for one in reading_fingerprints(index, self._specs)}
         records = _records(collection, outdated, wanted)
+        records += [Put(collection.prefixes[0] + DECLARED + one, b"") for one in sorted(readings)]
         if not outdated:
             return (yield from requests.written([check(collection, 0), *records])).failed is None
         dropped = [one for one in outdated if one.number not in final]
@@ -182,6 +181,8 @@ def _serves(index: Index, other: Index) -> bool:
     """Whether the index is the other one, except that it may add a unique rule or allow many nulls."""
     if index.is_unique:
         other = other._replace(options={**other.options, "unique": True})
+    if index.options.get("language_override") != other.options.get("language_override"):
+        return False
     return is_same_declaration(index, other) and set(index.partial_filter or ()) >= set(other.partial_filter or ())
 
 

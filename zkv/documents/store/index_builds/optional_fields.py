@@ -8,6 +8,7 @@ from typing import Final
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.index_builds.build_leases import within_call
 from zkv.documents.store.index_builds.builds import await_build
 from zkv.documents.store.index_builds.declarations import has_documents
 from zkv.documents.store.index_builds.migration import IndexMigration
@@ -23,7 +24,11 @@ class IndexReplaced(Exception):
 
 
 def allow_nulls(state: StoreState, collection: Collection, index: Index) -> Steps[None]:
-    """Replace the index that has the number of `index`. If it is not ready, only wait for the end of its build."""
+    """Replace the index that has the number of `index`. If it is not ready, only wait for the end of its build.
+
+    Raises LongBuild in a large collection. The next such write, a worker or a migration then continues the build.
+    """
+    state = within_call(state)
     if not index.is_ready:
         yield from await_build(state, collection, index)
         return

@@ -1,6 +1,6 @@
 """Compares an index that a program declares with the indexes of a collection."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from hashlib import blake2b
 from typing import Any, Final
 
@@ -12,6 +12,8 @@ from zkv.documents.values import encode_key
 REPLACEMENT: Final = ".replacement-"  # between the final name and the number, in a temporary name
 RETIRED: Final = b"retired"  # the value of a record after a migration has dropped or replaced its index
 NULLS_DISTINCT: Final = "nulls_distinct"  # an option of a declaration, which is no part of the stored index
+READINGS: Final = "readings"  # likewise: see `index_builds.declarations`
+NO_LANGUAGE: Final = "_zkv_language"  # the `language_override` of a model's text index, which no document has
 FINGERPRINT_BYTES: Final = 16
 _NEUTRAL: Final = {"expireAfterSeconds": None, "hidden": False}  # the options that do not change the entries
 
@@ -44,6 +46,17 @@ def optional_fingerprint(index: Index, path: str) -> bytes:
     return fingerprint(index._replace(name=path, options={**index.options, **_NEUTRAL, "optional": True}))
 
 
+def reading_fingerprints(index: Index, specs: Sequence[Mapping[str, Any]]) -> list[bytes]:
+    """The ends of the keys of the records for the index's READINGS. The first one stands for any reading."""
+    lists = [spec[READINGS] for spec in specs if READINGS in spec and spec["name"] == index.name]
+    return [reading_fingerprint(index, one) for readings in lists for one in ("", *readings)]
+
+
+def reading_fingerprint(index: Index, reading: str) -> bytes:
+    """The end of the key of one such record. Like an `optional_fingerprint`, it does not depend on the index's name."""
+    return fingerprint(index._replace(name=reading, options={**index.options, **_NEUTRAL, READINGS: True}))
+
+
 def optional_paths(index: Index) -> list[str]:
     """The fields whose nulls the index leaves out."""
     return [path for path, condition in (index.partial_filter or {}).items() if condition == NOT_NULL]
@@ -65,7 +78,7 @@ def is_same(index: Index, other: Index) -> bool:
 
 
 def is_same_declaration(index: Index, other: Index) -> bool:
-    """Whether both are the same, except that one may leave out null because its field is optional."""
+    """Whether both are the same, except for what a model adds to a declaration: see `_as_declared`."""
     return is_same(_as_declared(index), _as_declared(other))
 
 
@@ -82,7 +95,9 @@ def is_enforced(index: Index, collection: Collection) -> bool:
 
 
 def _as_declared(index: Index) -> Index:
-    """Remove what optional fields have added to a unique index. With one field, `sparse` makes no difference."""
+    """Remove NO_LANGUAGE, and what optional fields add to a unique index. With one field, `sparse` changes nothing."""
+    if index.options.get("language_override") == NO_LANGUAGE:
+        index = index._replace(options={**index.options, "language_override": "language"})
     if not index.is_unique:
         return index
     return index._replace(options={**index.with_nulls().options, "sparse": index.is_sparse and len(index.fields) > 1})

@@ -26,8 +26,8 @@ from zkv.documents.store.catalogue.state import attempts
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace, decode_name_row, index_row_keys
 from zkv.documents.store.layout.keys import (
-    CATALOGUE_ABSENT,
     CATALOGUE_DROPPED,
+    CATALOGUE_FAILURES,
     CATALOGUE_GARBAGE,
     TABLE,
     former_key,
@@ -148,7 +148,7 @@ def _delete_elsewhere(partition: str, tenant_id: str) -> Steps[None]:
     """Delete the rows of a tenant that are not below its prefix."""
     prefix = tenants.data_prefix(partition, tenant_id)
     yield from delete_jobs(partition, tenant_id)
-    for kind in (CATALOGUE_DROPPED, CATALOGUE_ABSENT, CATALOGUE_GARBAGE):
+    for kind in (CATALOGUE_DROPPED, CATALOGUE_FAILURES, CATALOGUE_GARBAGE):
         yield from RangeDelete(TABLE, start=None, end=None, prefix=kind + prefix).run()
     yield from RangeDelete(TABLE, start=None, end=None, prefix=upkeep.library_key(prefix)).run()
     mark = upkeep.work_key(prefix)

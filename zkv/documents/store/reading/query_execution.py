@@ -19,6 +19,7 @@ from zkv.documents.query.projection import Project, plain_projection
 from zkv.documents.query.used_paths import Paths, filter_paths, sort_paths, united
 from zkv.documents.slow_queries import READ_MIN, READ_PER_RESULT_MIN, SlowQuery
 from zkv.documents.store.catalogue.index_library_versions import require_readable
+from zkv.documents.store.catalogue.known_declarations import with_way_out
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
@@ -162,7 +163,10 @@ class Matches:
         spec = query.filter
         if not REWRITTEN.isdisjoint(spec):
             spec = self._normal_form = run_in(collation, normal_form, spec, query.variables)
-        return self._plans_of(collection, spec)
+        try:
+            return self._plans_of(collection, spec)
+        except DocumentError as error:
+            raise with_way_out(error, self._state.declarations.get(collection.namespace)) from None
 
     def _plans_of(self, collection: Collection, spec: Mapping[str, Any]) -> Sequence[Plan]:
         query, collation = self._query, self._query.collation

@@ -76,14 +76,14 @@ def run_searches(collection: Collection, searches: Sequence[TextSearch], run_all
 def _search(collection: Collection, search: TextSearch, prefix: bytes) -> Steps[Found]:
     found, start, end = Found(search, [], []), prefix, after_prefix(prefix)
     id_start = len(collection.prefixes[0] + (LOCATOR if collection.placement else DOCUMENT))
-    while start < end:
+    while start < end and (search.path == "_id" or not found.documents):
         page = yield requests.scan_page(start, end, limit=_PAGE_ROWS)
         newest = max([version for _, version, _ in page.rows], default=0)
         found.pages.append(CheckRange(start, page.position or end, len(page.rows), newest))
         start = page.position or end
         for key, _, value in page.rows:
             if search.may_begin(rest := key[len(prefix) :]):
-                owner = value if search.entry else key[id_start:]
+                owner = key[id_start:] if search.path == "_id" else value
                 documents = yield from read_documents(OpenCollection(collection), [owner])
                 found.documents.extend([one for one in documents if search.accepts(one.document)])
             elif key == page.rows[-1][0]:

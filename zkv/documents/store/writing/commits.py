@@ -59,7 +59,7 @@ from zkv.documents.store.writing.row_operations import (
 )
 from zkv.documents.store.writing.second_nulls import SecondNull
 from zkv.documents.store.writing.text_conditions import text_conditions
-from zkv.documents.store.writing.text_marks import with_readers, with_written_text
+from zkv.documents.store.writing.text_marks import text_left, with_readers, with_written_text
 from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.errors import NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
 
@@ -285,7 +285,9 @@ def _commit_all(
         raise Interfered
     if any(map(_SEARCHES, changes)):
         if readers := {one for change in changes for search in change.searches for one in search.unrecorded}:
-            marked, pages = yield from with_readers(state, collection, readers)
+            marked, pages, contested = yield from with_readers(state, collection, readers)
+            if contested:
+                raise Refused(text_left(collection, contested[0]))
             yield from _store_mark(state, marked, marked.indexes, pages)
             raise Interfered
         of_text = yield from text_conditions(state, collection, changes)

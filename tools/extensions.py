@@ -103,8 +103,8 @@ _CALLED: Final = (
     *(f"client/memoize/{name}.py" for name in ("memoized", "keys", "group_keys", "labels", "forwarding")),
     *(f"client/memoize/{name}.py" for name in ("arguments", "names", "signatures", "spellings", "enclosing")),
     "client/files.py",
-    *("client/tasks/declared_fields.py", "client/tasks/keys.py"),
-    "client/tasks/dropped_fields.py",  # it has an heir of `str`
+    *("client/codecs/declared_fields.py", "client/tasks/keys.py"),
+    "client/codecs/dropped_fields.py",  # it has an heir of `str`
     *(f"large_values/{name}.py" for name in ("files", "reads", "whole_reads")),
     "client/large_values/uploads.py",
     # A value that they have as bytes can be a LargeValue.

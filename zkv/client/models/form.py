@@ -282,15 +282,15 @@ class ModelLens(FieldChecks):
         """Select the missing fields with a factory that a test for None also finds.
 
         A factory such as `date.today` looks steady, and a backfill must find its field. So the test finds each date.
-        It also finds any other value but an empty container, if the field cannot be None and the test can mean no more.
+        It also finds any other value if the field cannot be None, because the test can then mean no more.
         """
-        found = [
-            one for one in self._form.mapping.fields if one.stored in names and self._is_from_factory(one, document)
-        ]
+        named = [one for one in self._form.mapping.fields if one.stored in names and one.stored not in document]
+        found = [one for one in named if self._is_from_factory(one, document) or shown.get(one.stored) in ([], {})]
         return frozenset(
             one.stored
             for one in found
-            if isinstance(value := shown.get(one.stored), datetime) or not (one.shape.allows_none or value in ([], {}))
+            if isinstance(value := shown.get(one.stored), datetime)
+            or not (one.shape.allows_none or (value == [] and one.shape.items.allows_none))
         )
 
     def shown_to_write(self, document: Document) -> Document:

@@ -348,45 +348,44 @@ def test_command_covers_all_objects_of_its_app(cluster: Cluster, release: NewRel
 def test_value_that_only_the_old_name_has_is_listed_and_kept(release: NewRelease, place: str) -> None:
     app, note, remark = release(), place + "note", place + "remark"
     things = app.collection("things", models(items=list[Renamed])[0] if place else Renamed)
-    for id, name in enumerate(["remark", "note", "note", "note"]):
+    for id, name in enumerate(["remark", "note"]):
         things.raw.insert_one({"_id": id, "items": [{"id": 0, name: "a"}]} if place else {"_id": id, name: "a"})
-    app.migrate()
-    things.raw.update_many({"_id": {"$lt": 2}}, {"$set": {note: "from the old release"}})
-    things.raw.update_one({"_id": 2}, {"$unset": {note: 1}})
+    things.raw.update_one({"_id": 0}, {"$set": {note: "from the old release"}})
     stored = things.raw.find().to_list()
 
     @things.migration({note: {"$exists": True}})
-    def remove_note(thing: dict[str, Any]) -> None:
-        del (thing["items"][0] if place else thing)["note"]
+    def convert_note(thing: dict[str, Any]) -> None:
+        part = thing["items"][0] if place else thing
+        part["remark"] = part.pop("note").upper()
 
-    assert listed(app.migrate(check=True).problems) == {"`remark` differs from its old name `note`": ["0", "1", "2"]}
+    assert listed(app.migrate(check=True).problems) == {"`remark` differs from its old name `note`": ["0"]}
     with pytest.raises(zkv.NotPossible, match="differs from its old name"):
-        app.migrate()
-    assert things.raw.find().to_list()[:3] == stored[:3]
+        app.migrate(old_release_stopped=True)
+    assert things.raw.find_one() == stored[0]
     things.raw.update_one({"_id": 0}, {"$set": {remark: "from the old release"}})
-    things.raw.update_one({"_id": 1}, {"$set": {note: "a"}})
-    things.raw.update_one({"_id": 2}, {"$unset": {remark: 1}})
-    app.migrate()
+    app.migrate(old_release_stopped=True)
     assert app.migrate(check=True).passed
     assert "note" not in str(things.raw.find().to_list())
-    assert [(one.items[0] if place else one).remark for one in things.find()] == ["from the old release", "a", "", "a"]
+    assert [(one.items[0] if place else one).remark for one in things.find()] == ["from the old release", "A"]
 
 
-def test_prune_keeps_the_unique_rule_of_a_model_that_only_a_function_opens(release: NewRelease) -> None:
-    def notes() -> zkv.TypedCollection[Renamed]:
-        return app.collection("tickets", Renamed, indexes=[zkv.Index("remark", unique=True), zkv.Index({"remark": -1})])
+def test_prune_keeps_the_unique_rule_of_a_model_that_the_command_does_not_see(release: NewRelease) -> None:
+    def with_notes() -> zkv.App:
+        other = release()
+        other.collection(
+            "tickets", Renamed, indexes=[zkv.Index("remark", unique=True), zkv.Index({"remark": -1})]
+        ).ensure_indexes()
+        return other
 
     tickets = tickets_of(app := release())
-    notes().ensure_indexes()
+    with_notes()
     report = app.migrate(check=True, prune=True)
     assert listed(report.problems) == {"the unique index remark_1 is not dropped": []}
     assert [(one.what, "top level" in one.detail) for one in report.steps] == [("drop the index remark_-1", True)]
     with pytest.raises(zkv.NotPossible, match="drop_index"):
         app.migrate(prune=True)
     assert tickets.raw.index_information().keys() == {"_id_", "remark_1"}
-    opened = notes()
-    assert listed(app.migrate(prune=True).steps) == {"build the index remark_-1": []}
-    del opened
+    with_notes().migrate(prune=True)
     assert [one.detail for one in app.migrate(prune=True).steps] == ["", ""]
     assert tickets.raw.index_information().keys() == {"_id_"}
 
@@ -414,14 +413,14 @@ def test_transactions_record_a_rename_and_refuse_the_old_name(release: NewReleas
     app, older = release(), release()
     model = make_dataclass("Old", [("id", int), ("note", str, "")])
     new, old = app.collection("things", Renamed), older.collection("things", model)
-    old.insert_one(model(0))
+    old.raw.insert_one({"_id": 0})
     with app.client.transaction() as txn:
         assert new.within(txn).find_one({"id": 1}) is None
         new.within(txn).insert_one(Renamed(id=1, remark="a"))
-    with pytest.raises(zkv.DocumentError, match="renamed"):
+    with pytest.raises(zkv.DocumentError, match="would miss it"):
         older.client.transact(lambda txn: old.within(txn).update_one({"id": 1}, {"$set": {"note": "b"}}))
     app.migrate()
-    with pytest.raises(zkv.DocumentError, match="renamed"):
+    with pytest.raises(zkv.DocumentError, match="would miss it"):
         release().collection("things", model).update_one({"id": 1}, {"$unset": {"note": 1}})
 
 
@@ -431,7 +430,7 @@ def test_migration_records_a_rename_before_it_stores_the_new_name(release: NewRe
     new = (app := release()).collection("things", Renamed)
     app.migrate()
     assert new.raw.find_one() == {"_id": 1, "remark": ""}
-    with pytest.raises(zkv.DocumentError, match="renamed"):
+    with pytest.raises(zkv.DocumentError, match="would miss it"):
         old.update_one({"id": 1}, {"$set": {"note": "b"}})
 
 

@@ -43,7 +43,7 @@ def sources() -> list[str]:
 
 
 def test_diffs_of_the_guide_fit_the_shop() -> None:
-    assert len({compile(source, "shop.py", "exec") for source in sources()}) == 3
+    assert len({compile(source, "shop.py", "exec") for source in sources()}) == 2
 
 
 class Release:
@@ -153,11 +153,11 @@ class Load:
             assert page.endswith(f"from {self._origins[buyer]}</p>" if reader.has_origin else "in stock</p>")
 
 
-def deploy_all(load: Load, first: Release, second: Release, third: Release) -> None:
+def deploy_all(load: Load, first: Release, second: Release) -> None:
     load.serve_by(first)
     report = second.migrate("--check", code=1)
     assert not report["problems"]
-    assert {one["what"] for one in report["steps"]} >= {"run copy_placed_at", "replace the index order_id_1"}
+    assert {one["what"] for one in report["steps"]} >= {"store in the model's form", "replace the index order_id_1"}
     second.migrate()
     second.start()
     load.serve_by(first, second)
@@ -166,21 +166,20 @@ def deploy_all(load: Load, first: Release, second: Release, third: Release) -> N
     second.close()
     load.serve_by(first)
 
-    for old, new, options in ((first, second, []), (second, third, ["--prune"])):
-        new.migrate()
-        new.start()
-        load.serve_by(old, new)
-        load.serve_by(new)
-        old.close()
-        new.migrate(*options)
-        assert not new.migrate("--check")["undeclared"]
+    second.migrate()
+    second.start()
+    load.serve_by(first, second)
+    load.serve_by(second)
+    first.close()
+    second.migrate("--prune")
+    assert not second.migrate("--check")["undeclared"]
 
 
 @pytest.mark.cluster
 @pytest.mark.release
 def test_no_request_fails_and_nothing_is_lost_or_stale(tmp_path: Path) -> None:
     pytest.importorskip("fastapi")
-    with Cluster(nodes=1) as cluster, ClaimedPorts(3) as claimed, ExitStack() as stack:
+    with Cluster(nodes=1) as cluster, ClaimedPorts(2) as claimed, ExitStack() as stack:
         releases = [
             stack.enter_context(closing(Release(tmp_path / str(at), source, cluster.address, claimed.ports[at])))
             for at, source in enumerate(sources())
@@ -196,9 +195,9 @@ def test_no_request_fails_and_nothing_is_lost_or_stale(tmp_path: Path) -> None:
         wait_until(lambda: shop.sent_mails.count_documents({}) >= len(ids), "all mails are sent", within_s=180)
         assert sorted(mail["order_id"].as_uuid() for mail in shop.sent_mails.find()) == ids
         assert sorted(order["_id"].as_uuid() for order in shop.orders.find()) == ids
-        assert all(one["cents"] == Decimal128("450") and "placed_at" not in one for one in shop.orders.find())
-        assert [releases[2].sold(sku) for sku in range(PRODUCTS)] == list(map(len, load.orders))
-        assert shop.orders.index_information().keys() == {"_id_", "created_at_1"}
+        assert all(one["cents"] == Decimal128("450") for one in shop.orders.find())
+        assert [releases[1].sold(sku) for sku in range(PRODUCTS)] == list(map(len, load.orders))
+        assert shop.orders.index_information().keys() == {"_id_", "placed_at_1"}
         assert shop.sent_mails.index_information()["order_id_1"]["unique"]
     logs = "".join(one.log.read_text() for one in releases)
     assert logs.count("[Tea]") >= len(load.with_subject) > 0, "an old worker has dropped an argument"

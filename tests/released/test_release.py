@@ -158,7 +158,7 @@ def test_data_of_format_8_opens_whole(tmp_path: Path) -> None:
     with Cluster(nodes=3, data=tmp_path / "data", secure=True) as cluster, connected(cluster) as clients:
         assert shown(cluster, "tune")["history_bytes"] == stored_library.HISTORY
         require_stored_events(clients.mongo, expected["stream"])
-        assert stored_library.describe(cluster, clients) == expected["found"]
+        assert stored_library.describe(cluster, clients) == expected["found"] | stored_library.CHANGED
         changes = clients.native.watch("feed/", table="shop", after=expected["cursor"], timeout_s=20)
         assert next(changes).value == AFTER_THE_CURSOR
         assert formats(cluster) == {FORMAT}
@@ -183,7 +183,7 @@ def test_backup_of_format_8_is_restored_whole(tmp_path: Path, monkeypatch: pytes
             command(cluster, "restore", "points/", "--to", "latest", "--settings")
         assert (TUNED | {"history_bytes": stored_library.HISTORY}).items() <= shown(cluster, "tune").items()
         with connected(cluster) as clients:
-            assert stored_library.describe(cluster, clients) == expected["found"]
+            assert stored_library.describe(cluster, clients) == expected["found"] | stored_library.CHANGED
 
 
 @pytest.mark.parametrize("source", ["directories", "backup", "point", "tenant"])

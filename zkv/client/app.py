@@ -208,6 +208,7 @@ class App:
         per_tenant: bool = False,
         indexes: "Indexes" = (),
         times: "Times" = "exact",
+        tag: str | None = None,
     ) -> "TypedCollection[T]": ...
     def collection(
         self,
@@ -217,6 +218,7 @@ class App:
         per_tenant: bool = False,
         indexes: "Indexes" = (),
         times: "Times" = "exact",
+        tag: str | None = None,
         codec_options: "CodecOptions[Any] | None" = None,
     ) -> "Collection | TypedCollection[T]":
         """Return a collection of documents, which its first insert creates. This sends no request.
@@ -226,6 +228,8 @@ class App:
         - `indexes`, with a model or `per_tenant`: names of fields, or `Index` objects. No write happens without them.
         - `times`: "exact" refuses a datetime of the model unless it is in UTC and has whole milliseconds. "utc"
           converts it. "naive" is for datetimes without a zone, and also drops their microseconds.
+        - `tag`: the stored field that tells several kinds of documents apart. A model in which it is a `Literal` finds
+          and changes only the documents with that value.
         - `codec_options`, without a model: see `Client.documents`.
         """
         database = self.client.documents(self._name, codec_options=codec_options)
@@ -235,9 +239,9 @@ class App:
         if per_tenant:
             from zkv.client.models.per_tenant import open_per_tenant
 
-            collection = open_per_tenant(database[name], model, indexes, times)
+            collection = open_per_tenant(database[name], model, indexes, times, tag)
         else:
-            collection = database.collection(name, model, indexes=indexes, times=times)
+            collection = database.collection(name, model, indexes=indexes, times=times, tag=tag)
         self._declared.add_collection(collection, per_tenant=per_tenant)
         return collection
 

@@ -162,6 +162,7 @@ class AsyncApp:
         per_tenant: bool = False,
         indexes: "Indexes" = (),
         times: "Times" = "exact",
+        tag: str | None = None,
     ) -> "AsyncTypedCollection[T]": ...
     def collection(
         self,
@@ -171,6 +172,7 @@ class AsyncApp:
         per_tenant: bool = False,
         indexes: "Indexes" = (),
         times: "Times" = "exact",
+        tag: str | None = None,
         codec_options: "CodecOptions[Any] | None" = None,
     ) -> "AsyncCollection | AsyncTypedCollection[T]":
         database = self.client.documents(self._name, codec_options=codec_options)
@@ -180,9 +182,9 @@ class AsyncApp:
         if per_tenant:
             from zkv.client.models.per_tenant import open_per_tenant
 
-            collection = open_per_tenant(database[name], model, indexes, times)
+            collection = open_per_tenant(database[name], model, indexes, times, tag)
         else:
-            collection = database.collection(name, model, indexes=indexes, times=times)
+            collection = database.collection(name, model, indexes=indexes, times=times, tag=tag)
         self._declared.add_collection(collection, per_tenant=per_tenant)
         return collection
 

@@ -97,10 +97,14 @@ def test_wrong_declarations_are_refused(app: zkv.App) -> None:
 
 def test_repeated_declarations_do_not_accumulate(app: zkv.App) -> None:
     for number in range(20):
-        app.collection(f"tenant{number}", Cat)
+        app.collection(f"other{number % 2}", Cat)
         app.collection("pets", Cat).migration({"born": None})(print)
     found = app._declared.collections()
-    assert {name: (len(one.models), len(one.migrations)) for name, one in found.items()} == {"pets": (1, 1)}
+    assert {name: (len(one.models), len(one.migrations)) for name, one in found.items()} == {
+        "pets": (1, 1),
+        "other0": (1, 0),
+        "other1": (1, 0),
+    }
 
 
 @pytest.mark.parametrize(
@@ -108,7 +112,7 @@ def test_repeated_declarations_do_not_accumulate(app: zkv.App) -> None:
     [
         ([("kind", Literal["dog"])], {"born": MIDNIGHT, "lives": 9}),
         ([("tricks", int, 0)], {"born": MIDNIGHT}),
-        ([("born", date)], {"born": MIDNIGHT}),
+        ([("born", date)], {"born": MIDNIGHT, "lives": 9}),
         ([("born", str)], {}),
         ([("born", Any)], {}),
     ],

@@ -9,7 +9,7 @@ import pytest
 from pydantic import AliasChoices, BaseModel, Field
 
 import zkv
-from zkv.client.models import form
+from zkv.client.models import records
 from zkv.client.models.methods import TENANTS_KEPT
 
 cluster = pytest.mark.cluster
@@ -74,10 +74,11 @@ def test_an_invalid_option_is_refused(options):
 
 def test_a_model_is_examined_once_and_few_tenants_are_remembered(monkeypatch):
     calls = []
-    monkeypatch.setattr(form, "renames_in", lambda *model: calls.append(model) or set())
+    monkeypatch.setattr(records, "_nested_models", lambda field: calls.append(field) or [])
     declared = zkv.App("billing").collection("invoices", Invoice, per_tenant=True)._declared
-    forms = [declared.in_database(f"billing:{number}").form for number in range(TENANTS_KEPT + 10)]
-    assert (len({id(one.renames) for one in forms}), len(calls)) == (len(forms), 1)
+    copies = [declared.in_database(f"billing:{number}") for number in range(TENANTS_KEPT + 10)]
+    assert ({one.admission.records.own for one in copies}, len(calls)) == ({frozenset()}, 2)
+    forms = [one.form for one in copies]
     assert forms[0].lens(None, False) is forms[1].lens(None, False)
     assert declared.in_database.cache_info().currsize == TENANTS_KEPT
 
@@ -213,7 +214,7 @@ def test_joins_read_shared_collections_and_those_of_the_tenant(app):
 
 
 @cluster
-def test_the_renames_of_one_tenant_stay_in_it(app, zkv_client):
+def test_the_stored_names_of_one_tenant_stay_in_it(app, zkv_client):
     class Old(BaseModel):
         note: str
 
@@ -223,8 +224,8 @@ def test_the_renames_of_one_tenant_stay_in_it(app, zkv_client):
     old, new = app.collection("notes", Old, per_tenant=True), zkv_client.app("billing")
     with app.tenant("a"):
         new.collection("notes", New, per_tenant=True).replace_one({}, New(remark="first"), upsert=True)
-        old.replace_one({"note": "second"}, Old(note="second"), upsert=True)
+        with pytest.raises(zkv.DocumentError, match="would miss it"):
+            old.replace_one({"note": "second"}, Old(note="second"), upsert=True)
     with app.tenant("b"):
         old.replace_one({}, Old(note="third"), upsert=True)
-    store = app.client.documents("billing")._scope.store()
-    assert [bool(store.cached(old._declared.in_database(f"billing:{one}").namespace).renames) for one in "ab"] == [1, 0]
+        assert old.distinct("note") == ["third"]

@@ -48,11 +48,11 @@ class Cart(pydantic.BaseModel):
 
 def change_older_cart(site: Site) -> None:
     carts = site.client.app(site.name).collection("carts", Cart)
-    carts.raw.insert_one({"items": [{"sku": "tea", "unused": 1}], "note": "old", "remark": "new"})
+    carts.raw.insert_one({"items": [{"sku": "tea", "unused": 1}], "remark": "new"})
     expect(carts.update_many({"credits": {"$exists": False}}, {"$set": {"credits": 10}}).modified_count, 1)
     cart = carts.find_one({"credits": 10})
-    cart.items[0].count = 2
     carts.replace_one({"remark": "new"}, cart)
+    carts.update_one({}, {"$set": {"items.0.count": 2}})
 
 
 def read_cart(site: Site) -> None:

@@ -1,54 +1,51 @@
-"""The models that an app has declared for each collection. `models.kinds` says what follows from them."""
+"""The models that a client has declared for each collection.
+
+They serve only migrations, and the refusal of models that do not fit together. No result of a call depends on them.
+"""
 
 import re
 import sys
 from collections.abc import Hashable
-from typing import Any, Final, NamedTuple, Protocol
-from weakref import WeakKeyDictionary
+from typing import TYPE_CHECKING, Any, Final
 
 from zkv.core.formats import tenants
+
+if TYPE_CHECKING:  # bson is loaded at the first use
+    from zkv.client.models.methods import Declaration
 
 _NAMESAKES_MAX: Final = 8  # a function can make another class of one name for each request; the latest ones count
 
 
-class DeclaredModel(NamedTuple):
-    """A model, and the option `times` of its collection."""
-
-    model: Any
-    times: Any
-
-
-class _Handle(Protocol):
-    def learn(self, declared: tuple[DeclaredModel, ...]) -> None: ...
-
-
 class CollectionModels:
-    """The models that have been declared for one collection.
+    """The declarations of one collection. One stays after its handle is gone, and a repeated one counts once.
 
-    A model stays here after the last collection object with it is gone. Otherwise the results of queries would depend
-    on when Python's garbage collector runs.
+    `models` is another object after each change of the models, so that its users can cache what follows from it.
     """
 
     def __init__(self) -> None:
-        self._declared: dict[Any, DeclaredModel] = {}
-        self._handles: WeakKeyDictionary[_Handle, None] = WeakKeyDictionary()
+        self._declared: dict[tuple[Any, Hashable], Declaration[Any]] = {}
+        self.models: tuple[Declaration[Any], ...] = ()
+        self.checked: object = None  # the last `models` that fit together
 
-    def add(self, new: DeclaredModel, handle: _Handle) -> None:
-        """Register a handle, and tell it the models. If its model is new, tell the other handles too."""
-        told = [handle]
-        self._handles[handle] = None
-        if new.model not in self._declared:
-            for old in [one for one in list(self._declared) if _replaces(new.model, one)]:
-                self._declared.pop(old, None)
-            for old in [one for one in list(self._declared) if _name(one) == _name(new.model)][: 1 - _NAMESAKES_MAX]:
-                self._declared.pop(old, None)
-            self._declared[new.model] = new
-            told = [one for reference in self._handles.keyrefs() if (one := reference()) is not None]
-        declared: tuple[DeclaredModel, ...] = ()
-        while declared != tuple(self._declared.values()):  # another thread can add a model meanwhile
-            declared = tuple(self._declared.values())
-            for one in told:
-                one.learn(declared)
+    def add(self, new: "Declaration[Any]", options: Hashable) -> None:
+        """Register a declaration. It replaces those of a class that was defined again, or that had another tag."""
+        model, tag = new.mapping.model, new.mapping.tag
+        if self._declared.pop((model, options), None) is not None:
+            self._declared[model, options] = new
+            return
+        earlier = list(self._declared.items())  # a copy, because other threads can open collections
+        namesakes = [*dict.fromkeys(old for (old, _), _ in earlier if old is not model and _name(old) == _name(model))]
+        ended = [old for old in namesakes if _replaces(model, old)]
+        ended += [old for old in namesakes if old not in ended][: 1 - _NAMESAKES_MAX]
+        for key, old in earlier:
+            if key[0] in ended or (key[0] is model and old.mapping.tag != tag):
+                self._declared.pop(key, None)
+        self._declared[model, options] = new
+        self.models = tuple({one.mapping.model: one for one in self.declarations()}.values())
+
+    def declarations(self) -> "list[Declaration[Any]]":
+        """List all declarations, the latest one last."""
+        return list(self._declared.values())
 
 
 class DeclaredModels:
@@ -73,8 +70,6 @@ def models_of(client: object) -> DeclaredModels:
 
 def _replaces(new: Any, old: Any) -> bool:
     """Whether a class has taken the name of another, as in a notebook, or repeats it, as in a function."""
-    if _name(new) != _name(old):
-        return False
     return getattr(sys.modules.get(new.__module__), new.__qualname__, None) is new or _text(new) == _text(old)
 
 

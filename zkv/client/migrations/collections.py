@@ -6,11 +6,13 @@ from functools import partial
 from typing import Any, Final
 
 from zkv.client.migrations.declarations import DeclaredCollection
-from zkv.client.migrations.forms import in_form
+from zkv.client.migrations.forms import in_form, models_of
 from zkv.client.migrations.lost_rules import ReleaseComparison, Weakened, ended_rules
+from zkv.client.migrations.records import RecordsRun
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
-from zkv.client.migrations.stored_names import STOP_OLD_RELEASE, with_own_names
+from zkv.client.migrations.stored_names import with_own_names
 from zkv.client.models.methods import Declaration
+from zkv.client.models.records import STOP_OLD_RELEASE
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
@@ -39,6 +41,9 @@ class CollectionRun:
         self._report = report
         self._models = [one.in_database(namespace.database) if declared.per_tenant else one for one in declared.models]
         self._forms = [one.form for one in self._models]
+        self._records = RecordsRun(
+            store, namespace, self._models, report, old_release_stopped=declared.old_release_stopped
+        )
         self._kept: dict[bytes, set[str]] = {}  # for each `_id` of the page, the fields that `in_form` has kept
         self._indexes = store.index_migration(namespace, declared.specs)
         self._is_weakened = False  # a problem keeps all indexes as they are
@@ -56,6 +61,8 @@ class CollectionRun:
     def documents(self, progress: Progress, *, prune: bool = False) -> Steps[None]:
         """Run the migrations, and store the documents in their form. A check looks for duplicates instead."""
         store, report = self._store, self._report
+        if not (yield from self._records.prepare()):
+            return
         existing: Sequence[DuplicateFinder] = ()
         new: Sequence[DuplicateFinder] = ()
         forms = {one.mapping.model: one.form for one in self._models if one.form.reads_text_ids}
@@ -73,6 +80,7 @@ class CollectionRun:
         def add_page(outcomes: Sequence[Outcome]) -> None:
             nonlocal read
             for outcome in each(outcomes):
+                self._records.note(outcome.document)
                 for finding in releases.misread(outcome.document) if self._count(outcome) else ():
                     self._is_weakened = True
                     count_in(report.problems, finding, [shown(outcome.document["_id"])])
@@ -93,6 +101,7 @@ class CollectionRun:
         )
         if writes and not self._is_weakened:
             yield from self._text_marks(writes=True)
+        yield from self._records.record()
         # Without a step, they could only find a key that has moved to another document during the scan.
         if any(step.subject == self._name for step in report.steps):
             self._add_duplicates(existing, "existing unique index")
@@ -129,7 +138,7 @@ class CollectionRun:
         return in_form(models, self._with_own_names(models, document, moves=True), kept)
 
     def _with_own_names(self, models: Sequence[Declaration[Any]], document: Document, *, moves: bool) -> Document:
-        for one in models:
+        for one in models_of(models, document):
             document = with_own_names(one.mapping, document, moves=moves, may_change=self._declared.old_release_stopped)
         return document
 
@@ -142,13 +151,14 @@ class CollectionRun:
 
     def indexes(self, *, prune: bool) -> Steps[None]:
         """Build, replace and prune the indexes. A collection that declares none, as one of dicts, keeps all."""
-        if self._is_weakened or not self._declared.declares_indexes:
+        if self._is_weakened or self._records.is_refused or not self._declared.declares_indexes:
             return
         report = self._report
         try:
             found = yield from self._indexes.differences()
             before, after = yield from self._indexes.before_and_after(prune=prune)
             if not report.is_check:
+                yield from self._records.create(has_indexes=bool(self._declared.specs))
                 yield from self._indexes.apply()
         except IsView:  # a model can read one, but it has no indexes
             return

@@ -1,13 +1,11 @@
 """The models and migrations of an app. The blocking and the asyncio form of the app share them."""
 
-import gc
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from copy import copy
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
-from weakref import WeakKeyDictionary
 
 from zkv.client.tasks.definitions import is_defined_again
 from zkv.client.tenants.context import is_per_tenant
@@ -15,6 +13,7 @@ from zkv.errors import InvalidRequest
 
 if TYPE_CHECKING:  # bson is loaded at the first use
     from zkv.client.documents.blocking import CollectionAttributes
+    from zkv.client.documents.declared_models import CollectionModels
     from zkv.client.models.indexes import DeclaredIndexes
     from zkv.client.models.methods import Declaration, TypedAttributes
     from zkv.documents.migrations import Migration
@@ -46,12 +45,11 @@ class DeclaredCollection:
 
 
 class _Registered(NamedTuple):
-    """A migration. It keeps its model registered."""
+    """A migration."""
 
     collection: str
     migration: "Migration"
     function: Callable[..., Any]
-    model: "Declaration[Any] | None"
 
     def replaces(self, old: "_Registered") -> bool:
         """Whether it repeats an earlier declaration, or comes from a notebook's cell that runs again."""
@@ -62,11 +60,11 @@ class _Registered(NamedTuple):
 
 
 class Declarations:
-    """A model counts while the program has its handle, so a function can open collections any number of times."""
+    """What an app has declared. That counts whether or not its handle lives. The client has the models."""
 
     def __init__(self) -> None:
-        self._models: WeakKeyDictionary[Declaration[Any], None] = WeakKeyDictionary()
-        self._indexes_of_dicts: WeakKeyDictionary[DeclaredIndexes, str] = WeakKeyDictionary()
+        self._models: dict[CollectionModels, str] = {}  # with the name of their collection
+        self._indexes_of_dicts: dict[tuple[str, str], DeclaredIndexes] = {}  # by that name, and their description
         self._migrations: list[_Registered] = []
         self.per_tenant: dict[str, bool] = {}  # for each collection that has had a handle, by its name
         self._old_release_stopped = False
@@ -83,10 +81,10 @@ class Declarations:
         """Register a new handle, and let it take migrations."""
         self.per_tenant[handle.name] = per_tenant
         if (indexes := getattr(handle, "_indexes", None)) is not None:
-            self._indexes_of_dicts[indexes] = handle.name
+            self._indexes_of_dicts[handle.name, repr(indexes.specs)] = indexes
         model = getattr(handle, "_declared", None)
         if model is not None:
-            self._models[model] = None
+            self._models[model.beside] = handle.name
         add = partial(self._add_migration, handle.name, model, handle._scope.types)
         handle._scope = handle._scope._replace(add_migration=add)
 
@@ -107,15 +105,16 @@ class Declarations:
 
     def collections(self) -> dict[str, DeclaredCollection]:
         """Return the collections that have a model, indexes or a migration, by their names."""
-        gc.collect()  # or a handle that the program has dropped would count by chance
         found: dict[str, DeclaredCollection] = defaultdict(DeclaredCollection)
-        for reference in self._models.keyrefs():  # a copy, because other threads can open collections
-            if (model := reference()) is not None:
-                found[model.namespace.collection].models.append(model)
-                found[model.namespace.collection].indexes.append(model.indexes)
-        for of_dicts in self._indexes_of_dicts.keyrefs():
-            if (indexes := of_dicts()) is not None:
-                found[self._indexes_of_dicts[indexes]].indexes.append(indexes)
+        for models, name in list(self._models.items()):  # a copy, because other threads can open collections
+            declared = models.declarations()
+            for at, model in enumerate(declared):
+                later = [one.indexes for one in declared[at + 1 :] if one.mapping.model is model.mapping.model]
+                if not any(_changes(model.indexes, one) for one in later):
+                    found[name].models.append(model)
+                    found[name].indexes.append(model.indexes)
+        for (name, _), indexes in list(self._indexes_of_dicts.items()):
+            found[name].indexes.append(indexes)
         for one in self._migrations:
             found[one.collection].migrations.append(one.migration)
         for name, collection in found.items():
@@ -134,8 +133,15 @@ class Declarations:
         from zkv.client.migrations.functions import migration_of
 
         migration = migration_of(filter, function, types, "utc" if model is None else model.mapping.times)
-        new = _Registered(collection, migration, function, model)
+        if model is not None and model.mapping.tag not in migration.filter:  # else it says itself which kinds it means
+            migration = migration._replace(filter=model.mapping.of_own_kind(migration.filter))
+        new = _Registered(collection, migration, function)
         replaced = [place for place, old in enumerate(self._migrations) if new.replaces(old)]
         for place in reversed(replaced):
             del self._migrations[place]
         self._migrations.insert(min(replaced, default=len(self._migrations)), new)
+
+
+def _changes(old: "DeclaredIndexes", new: "DeclaredIndexes") -> bool:
+    """Whether a later declaration of a model gives one of its indexes other options, as a notebook's cell can."""
+    return any(one["name"] == other["name"] and one != other for one in old.specs for other in new.specs)

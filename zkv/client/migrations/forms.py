@@ -11,13 +11,32 @@ from zkv.errors import CodecError
 _ADVICE: Final = "let the model accept and keep its own values and defaults, or convert the value in a migration"
 
 
+def models_of(models: Sequence[Declaration[Any]], document: Document) -> list[Declaration[Any]]:
+    """Select the models that may read a document: those with its tag, and those that read all kinds."""
+    return [one for one in models if not one.mapping.kinds or document.get(one.mapping.tag or "") in one.mapping.kinds]
+
+
+def _deciding(models: Sequence[Declaration[Any]], document: Document) -> Sequence[Declaration[Any]]:
+    """Select the models that decide a document's form. A kind that the program has not declared has none."""
+    if not models or (tag := models[0].mapping.tag) is None:
+        return models
+    readers = models_of(models, document)
+    if document.get(tag) is not None:
+        own = [one for one in readers if one.mapping.kinds]
+        return own or [one for one in readers if tag in one.form.names]
+    if not readers:
+        advice = f'set it in a migration whose filter has "{tag}": None, or declare a base model without that field'
+        raise Rejected(f"no tag `{tag}`", advice, is_invalid=True)
+    return readers
+
+
 def in_form(models: Sequence[Declaration[Any]], document: Document, kept: set[str] | None = None) -> Document:
     """Return the document in the form of the models that can read it. Raises Rejected if it has no such form.
 
     `kept` gets the fields whose stored value stays although a read changes it.
     """
     forms: dict[Declaration[Any], Document] = {}
-    reasons = []
+    models, reasons = _deciding(models, document), []
     for model in models:
         try:
             forms[model] = model.form.migrated(document, kept)
@@ -31,7 +50,18 @@ def in_form(models: Sequence[Declaration[Any]], document: Document, kept: set[st
         raise Rejected(f"no valid {names}", "; ".join(reasons), is_invalid=True)
     if len(forms) == 1 or len({encode(form) for form in forms.values()}) == 1:
         return next(iter(forms.values()))
+    for model, form in forms.items():
+        others = [one for one in forms if one is not model]
+        if all(one.form.names < model.form.names and _reads_same(one, document, form) for one in others):
+            return form
     return _in_common_form(document, forms)
+
+
+def _reads_same(model: Declaration[Any], before: Document, after: Document) -> bool:
+    try:
+        return bool(model.mapping.read(before) == model.mapping.read(after))
+    except CodecError:
+        return False
 
 
 def _reads(model: Declaration[Any], document: Document) -> bool:
@@ -43,7 +73,7 @@ def _reads(model: Declaration[Any], document: Document) -> bool:
 
 
 def _in_common_form(document: Document, forms: dict[Declaration[Any], Document]) -> Document:
-    """Nothing says to which model the document belongs. So convert only stored fields, and only if no model objects."""
+    """The models disagree on the form. So convert only stored fields, and only if no model objects."""
     for model, form in forms.items():
         for name in document:
             if name not in form or _is_same(form[name], document[name]):
@@ -57,8 +87,7 @@ def _in_common_form(document: Document, forms: dict[Declaration[Any], Document])
 def _accepts(model: Declaration[Any], before: Document, after: Document, name: str) -> bool:
     """Whether the model reads the same after the conversion of a field, and would not convert it back."""
     try:
-        reads_same = model.mapping.read(before) == model.mapping.read(after)
-        return reads_same and _is_same(model.form.migrated(after).get(name), after[name])
+        return _reads_same(model, before, after) and _is_same(model.form.migrated(after).get(name), after[name])
     except CodecError:
         return False
 

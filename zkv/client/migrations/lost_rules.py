@@ -12,9 +12,9 @@ from contextlib import suppress
 from typing import Any, Final
 
 from zkv.client.migrations.report import MigrationFinding
-from zkv.client.migrations.stored_names import STOP_OLD_RELEASE
 from zkv.client.models.form import ModelForm
 from zkv.client.models.readings import as_read, escapes
+from zkv.client.models.records import STOP_OLD_RELEASE
 from zkv.documents.errors import DocumentError
 from zkv.documents.migrations import Outcome, Rejected
 from zkv.documents.store.indexes.declared import NO_LANGUAGE

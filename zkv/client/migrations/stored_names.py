@@ -8,6 +8,7 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
 from zkv.client.models.mapping import ModelMapping
+from zkv.client.models.records import STOP_OLD_RELEASE
 from zkv.client.models.shapes import Field, Shape, fields_in
 from zkv.client.models.values import Values
 from zkv.documents.migrations import Rejected
@@ -15,7 +16,6 @@ from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.values import sort_key
 
 _MARK: Final = "_zkv_copy_"
-STOP_OLD_RELEASE: Final = "stop the old release, and run `zkv migrate --old-release-stopped`"
 
 
 def with_own_names(mapping: ModelMapping[Any], document: Document, *, moves: bool, may_change: bool) -> Document:

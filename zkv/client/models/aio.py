@@ -173,14 +173,20 @@ class AsyncCollectionOpener(AsyncCollection):
     ) -> AsyncCollection: ...
     @overload
     def __call__(
-        self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact"
+        self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact", tag: str | None = None
     ) -> AsyncTypedCollection[M]: ...
     def __call__(
-        self, name: str, model: type[M] | None = None, *, indexes: Indexes = (), times: Times = "exact"
+        self,
+        name: str,
+        model: type[M] | None = None,
+        *,
+        indexes: Indexes = (),
+        times: Times = "exact",
+        tag: str | None = None,
     ) -> AsyncCollection | AsyncTypedCollection[M]:
         """Return the collection with this name. It is typed if it has a model."""
         namespace = Namespace(self._namespace.database, name)
         if model is None:
-            require_no_options(indexes, times)
+            require_no_options(indexes, times, tag)
             return AsyncCollection(self._scope, namespace)
-        return AsyncTypedCollection(self._scope, Declaration(self._scope, namespace, model, indexes, times))
+        return AsyncTypedCollection(self._scope, Declaration(self._scope, namespace, model, indexes, times, tag))

@@ -165,14 +165,20 @@ class CollectionOpener(Collection):
     ) -> Collection: ...
     @overload
     def __call__(
-        self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact"
+        self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact", tag: str | None = None
     ) -> TypedCollection[M]: ...
     def __call__(
-        self, name: str, model: type[M] | None = None, *, indexes: Indexes = (), times: Times = "exact"
+        self,
+        name: str,
+        model: type[M] | None = None,
+        *,
+        indexes: Indexes = (),
+        times: Times = "exact",
+        tag: str | None = None,
     ) -> Collection | TypedCollection[M]:
         """Return the collection with this name. It is typed if it has a model."""
         namespace = Namespace(self._namespace.database, name)
         if model is None:
-            require_no_options(indexes, times)
+            require_no_options(indexes, times, tag)
             return Collection(self._scope, namespace)
-        return TypedCollection(self._scope, Declaration(self._scope, namespace, model, indexes, times))
+        return TypedCollection(self._scope, Declaration(self._scope, namespace, model, indexes, times, tag))

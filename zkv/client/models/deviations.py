@@ -71,7 +71,7 @@ def deviations(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, ...]:
         defaults = [one for one in _of_texts(mapping, mapping.fields, "") if one.cause is Cause.DEFAULT]
         return (*defaults, Deviation(path, Cause.NESTED))
     base, steps, shape = _follow(mapping, path)
-    if not steps:
+    if not steps or (path == mapping.tag and mapping.kinds):  # only a stored tag counts
         return ()
     values = Values(mapping.times)
     of_missing = () if path == "_id" else _of_missing_field(base, steps, values)

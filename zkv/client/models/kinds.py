@@ -1,6 +1,6 @@
-"""The marks of a model: its required fields, and the values of its literals. An object without them is not one of its.
+"""The marks by which a model tells its own objects: its required fields, and the values of its literals.
 
-The marks serve hidden indexes as `conditions`, and other processes as a `Signature`.
+They serve hidden indexes as `conditions`, and other processes as a `Signature`.
 """
 
 from collections.abc import Callable, Iterator, Sequence

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cached_property
-from typing import Any, Final, Generic, TypeVar, get_args
+from typing import Any, Final, Generic, Literal, TypeVar, get_args
 from uuid import UUID, uuid4
 
 from bson import Binary, ObjectId
@@ -32,22 +32,27 @@ _MISSING: Final = object()
 
 
 class ModelMapping(Generic[M]):
-    """The documents of one model. `collection` is the full name of their collection, for errors."""
+    """The documents of one model.
 
-    def __init__(self, model: type[M], times: Times, collection: str) -> None:
+    - `collection` is the full name of their collection, for errors.
+    - `tag` is the stored name of the field that tells its kinds of documents apart, if it has kinds.
+    """
+
+    def __init__(self, model: type[M], times: Times, collection: str, tag: str | None = None) -> None:
         if not is_model(model) or is_root_model(model):
             raise InvalidRequest(
                 f"a model must be a pydantic model with fields, a dataclass or a Struct, not {model!r}"
             )
         if times not in get_args(Times):
             raise InvalidRequest(f'times must be "exact", "utc" or "naive", not {times!r}')
-        self.model = model
+        if tag is not None and (type(tag) is not str or tag in ("", "_id") or "." in tag or tag.startswith("$")):
+            raise InvalidRequest(f"tag must be the name of a top-level field other than the id, not {tag!r}")
+        self.model, self.tag = model, tag
         self.times: Times = times
         self.read_times: Times = "utc" if times == "exact" else times  # a time that was read from text has any zone
         self.shape = Shape(model)
         self.paths: dict[str, tuple[str, Shape]] = {}  # the cache of `Translation.path`
         self.collection = collection
-        self.fields_of = fields_in
 
     def values(self, *, of_read: bool = False) -> Values:
         """Return a converter for one operation. `of_read`: it gets the values that a read has returned."""
@@ -65,6 +70,33 @@ class ModelMapping(Generic[M]):
         """The fields of the model with their names in a document, where the id is `_id`."""
         fields, id = fields_in(self.model), self.id and self.id.name
         return [one._replace(stored="_id", other_names=()) if one.name == id else one for one in fields]
+
+    @cached_property
+    def kinds(self) -> tuple[Any, ...]:
+        """The stored tags of the model's documents. A model without any reads all documents. Raises InvalidRequest."""
+        if self.tag is None:
+            return ()
+        with self.refusing("the tag is invalid"):
+            field = next((one for one in self.fields if self.tag in (one.stored, one.name)), None)
+            if field is None:
+                return ()
+            tags = tuple(self.values().store(one, ANY, field.name) for one in field.shape.choices)
+        name, is_literal = f"{self.model.__name__}.{field.name}", {kind for kind, _ in field.shape.options} == {Literal}
+        if field.stored != self.tag:
+            raise InvalidRequest(f"the tag {name} is stored as `{field.stored}`", advice="give `tag` a stored name")
+        if field.shape.allows_none if is_literal else not field.is_required:
+            advice = "make it a `Literal` without None; to read all kinds, leave the field out, or give it no default"
+            raise InvalidRequest(f"the tag {name} does not say which documents are its model's", advice=advice)
+        return tags if is_literal else ()
+
+    def of_own_kind(self, filter: Document) -> Document:
+        """Limit a filter with stored names to the documents that have the model's tag."""
+        if self.tag is None or not self.kinds:
+            return filter
+        own = {self.tag: {"$in": list(self.kinds)} if self.kinds[1:] else self.kinds[0]}
+        if self.tag not in filter:
+            return filter | own
+        return filter if filter[self.tag] in self.kinds else filter | {"$and": [*filter.get("$and", ()), own]}
 
     def declared(self, document: Document) -> Document:
         """Return a document without what the model does not declare."""
@@ -181,6 +213,10 @@ class ModelMapping(Generic[M]):
 
     def check_update(self, before: Document | None, after: Document) -> None:
         """Raise DocumentError unless the result of an update is a valid model that has the changed values."""
+        if self.tag is not None and before is not None and before.get(self.tag) != after.get(self.tag):
+            advice = "to change a document's kind, update it through `raw`, or delete and insert it in a transaction"
+            what = f"the write would change the tag `{self.tag}` in {self.collection}; {advice}"
+            raise DocumentError(what, Code.DocumentValidationFailure)
         try:
             self._require_kept(before, after)
         except (ZkvError, NotBrief):  # from the meter of the operation
@@ -214,6 +250,8 @@ class ModelMapping(Generic[M]):
 
     def load(self, document: Document) -> M:
         """Do what `read` does, but raise the errors of the model's library and validators."""
+        if self.kinds and document.get(self.tag or "") not in self.kinds:
+            raise Refused(f"its tag `{self.tag}` is {shown(document.get(self.tag or ''))}", "use the model of its kind")
         loaded = self._load_fields(document)  # the first call also completes a model with forward references
         model: M = self._build(loaded)
         return model

@@ -1,6 +1,7 @@
 """The methods of a typed collection, as generators that both clients run. They convert for `CollectionMethods`."""
 
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from copy import copy
 from functools import lru_cache, partial
 from typing import Any, Final, Generic, TypeVar
@@ -9,12 +10,16 @@ from bson.binary import STANDARD
 from bson.codec_options import CodecOptions, DatetimeConversion
 
 from zkv.client.documents.blocking import Scope, TakesMigrations
+from zkv.client.documents.declared_models import CollectionModels
+from zkv.client.models.admission import Admission
 from zkv.client.models.form import ModelForm
 from zkv.client.models.index_upkeep import IndexUpkeep
 from zkv.client.models.indexes import DeclaredIndexes, Indexes
 from zkv.client.models.mapping import ModelMapping
+from zkv.client.models.neighbours import conflict_of
 from zkv.client.models.pipeline_results import ModelPipeline
 from zkv.client.models.queries import Translation, equalities
+from zkv.client.models.records import ModelRecords
 from zkv.client.models.text_duplicates import TextDuplicates
 from zkv.client.models.values import Times
 from zkv.core.client.steps import Steps
@@ -42,7 +47,7 @@ from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.reading.id_cursor import IdRead
 from zkv.documents.store.reading.paging import Page
 from zkv.documents.store.reading.unchecked_requests import without_checks
-from zkv.errors import InvalidRequest
+from zkv.errors import InvalidRequest, ZkvError
 
 A = TypeVar("A", bound=Callable[..., Any])  # the `ask` of a client
 M = TypeVar("M")
@@ -62,6 +67,7 @@ class Declaration(Generic[M]):
         model: type[M],
         indexes: Indexes,
         times: Times,
+        tag: str | None = None,
         *,
         per_tenant: bool = False,
     ) -> None:
@@ -69,25 +75,39 @@ class Declaration(Generic[M]):
             what = "a typed collection takes no codec_options, because its model decides the types"
             raise InvalidRequest(what, advice="leave them out")
         self.namespace = namespace
-        self.mapping = ModelMapping(model, times, str(namespace))
+        self.mapping = ModelMapping(model, times, str(namespace), tag)
+        self.records = ModelRecords(self.mapping)
+        self.admission = Admission(self.records, namespace)
         self.form = ModelForm(self.mapping)
         self.duplicates = TextDuplicates(self.form)
         self.in_database = lru_cache(TENANTS_KEPT)(self._copy_for)  # returns it for the database of a tenant
         self.indexes = DeclaredIndexes(self.mapping, indexes)
         self.raw_types = PythonTypes(CodecOptions(uuid_representation=STANDARD, tz_aware=times != "naive"))
+        self.beside = CollectionModels() if scope.models is None else scope.models.of(namespace, per_tenant=per_tenant)
+        self.beside.add(self, repr([times, tag, *(vars(one) if type(one) is not str else one for one in indexes)]))
         if scope.buffer is not None:
             scope.client_store().take_postponed(namespace, self.form)
+
+    def require_fit(self) -> None:
+        """Raise InvalidRequest unless the declared models fit together. A call tests that, so their order is free."""
+        models = self.beside.models
+        if self.beside.checked is not models:
+            if conflict := conflict_of([one.records for one in models]):
+                raise InvalidRequest(f"the models of {self.mapping.collection} do not fit together: {conflict}")
+            self.beside.checked = models
 
     def _copy_for(self, database: str) -> "Declaration[M]":
         own = copy(self)
         own.namespace, own.indexes = Namespace(database, self.namespace.collection), self.indexes.for_tenant()
-        own.form = own.form.for_tenant()
+        own.form, own.admission = own.form.for_tenant(), Admission(self.records, own.namespace)
         own.duplicates = TextDuplicates(own.form)
         return own
 
 
-def require_no_options(indexes: Indexes, times: Times) -> None:
+def require_no_options(indexes: Indexes, times: Times, tag: str | None) -> None:
     """Raise InvalidRequest if a collection without a model got the options of a typed one."""
+    if tag is not None:
+        raise InvalidRequest("a tag needs a model", advice="give one, or leave out `tag` to get all kinds as dicts")
     if indexes or times != "exact":
         raise InvalidRequest("indexes and times need a model", advice="give one, or use create_index and codec_options")
 
@@ -116,12 +136,16 @@ class TypedAttributes(TakesMigrations[A], Generic[A, M]):
         return CursorReader(partial(self._methods.aggregate, typed.stages, collation=collation)), typed.read
 
     def _id_read(self, filter: object) -> IdRead | None:
-        stored = self._declared.mapping.id_filter(filter) if self._scope.buffer is None else None
-        return (
-            None
-            if stored is None
-            else self._scope.outer_store().id_read(self._declared.namespace, stored, self._declared.form)
-        )
+        declared = self._declared
+        if (
+            self._scope.buffer is not None
+            or declared.mapping.kinds
+            or not (stored := declared.mapping.id_filter(filter))
+        ):
+            return None
+        declared.require_fit()
+        read = self._scope.outer_store().id_read(declared.namespace, stored, declared.form)
+        return read if read is not None and declared.admission.admits(read._collection) else None
 
     def _found(self, content: bytes) -> M:
         return self._declared.mapping.read(decode(content))
@@ -131,10 +155,13 @@ class ModelMethods(Generic[M]):
     """The methods of one typed collection. The clients take the signatures and docstrings from here."""
 
     def __init__(self, scope: Scope[Any], declared: Declaration[M]) -> None:
-        self._scope, self._store = scope, scope.store()
+        declared.require_fit()
+        self._scope, self._admission = scope, declared.admission
+        self._gated = gated = scope._replace(client_store=partial(declared.admission.of_client, scope.client_store))
+        self._store = gated.store() if scope.buffer is None else declared.admission.gated(scope.store())
         self._namespace, self._mapping, self._form = declared.namespace, declared.mapping, declared.form
         self._duplicates = declared.duplicates
-        self._upkeep = IndexUpkeep(scope, self._store, declared.namespace, declared.indexes, self._form)
+        self._upkeep = IndexUpkeep(gated, self._store, declared.namespace, declared.indexes, self._form)
 
     def insert_one(self, document: M) -> Steps[InsertOneResult]:
         """Insert a model, and return its id. An id that is None is generated, and set unless the model is frozen."""
@@ -284,6 +311,9 @@ class ModelMethods(Generic[M]):
 
     def drop(self) -> Steps[None]:
         """Drop the collection with its documents. The next write creates the declared indexes again."""
+        if self._mapping.kinds:
+            what = f"the drop would also delete the documents that are no {self._mapping.model.__name__}"
+            raise InvalidRequest(what, advice="use `delete_many({})` for this kind, or `raw.drop()` for all")
         return CollectionMethods(self._store, self._namespace).drop()
 
     def _replace(
@@ -302,6 +332,8 @@ class ModelMethods(Generic[M]):
 
     def _plain(self, *, has_hint: bool = False) -> Steps[CollectionMethods]:
         """Return the methods for a read or delete."""
+        if self._scope.buffer is not None and self._admission.records.other_names:
+            yield from self._settle_outside()
         form, steps = self._form, self._upkeep.before_read(has_hint)
         yield from self._after_postponed(form, steps) if form.postponed else steps
         return CollectionMethods(self._store.in_form(form), self._namespace, _AS_SENT)
@@ -320,6 +352,8 @@ class ModelMethods(Generic[M]):
             steps = write(CollectionMethods(checked, self._namespace, _AS_SENT))
             return self._after_guard_indexes(steps) if target is self._store else steps  # else it creates them
 
+        if self._scope.buffer is not None and self._admission.records.other_names:
+            yield from self._settle_outside()
         return (yield from self._upkeep.write(write_to, inserted))
 
     def _after_guard_indexes(self, steps: Steps[T]) -> Steps[T]:
@@ -339,15 +373,25 @@ class ModelMethods(Generic[M]):
             self._store.forget(self._namespace)
         return (yield from steps)
 
+    def _settle_outside(self) -> Steps[None]:
+        """Record the model's names before a transaction reads the collection, which would otherwise conflict."""
+        store = self._gated.outer_store()
+        if (cached := store.cached(self._namespace)) is None or not self._admission.admits(cached):
+            with suppress(ZkvError):  # the call itself meets the error, unless its transaction creates the tenant
+                yield from without_checks(store.current(self._namespace))
+                self._store.forget(self._namespace)
+
     def _with_id(self, result: UpdateResult) -> UpdateResult:
         if result.upserted_id is None:
             return result
         return result._replace(upserted_id=self._mapping.read_id(result.upserted_id, "unknown"))
 
     def _filter(self, filter: Spec) -> Document:
-        if by_id := self._mapping.id_filter(filter):
-            return by_id
-        return self._mapping.attempt("the filter is invalid", Translation(self._mapping).filter, filter)
+        mapping = self._mapping
+        query = mapping.id_filter(filter) or mapping.attempt(
+            "the filter is invalid", Translation(mapping).filter, filter
+        )
+        return query if mapping.tag is None else mapping.of_own_kind(query)
 
     def _order(self, sort: SortSpec | None) -> dict[str, int]:
         if sort is None:

@@ -120,13 +120,13 @@ class AsyncPerTenantTypedCollection(_ModelsPerTenant[M], AsyncTypedCollection[M]
 
 
 def open_per_tenant(
-    shared: Collection | AsyncCollection, model: type[Any] | None, indexes: Indexes, times: Times
+    shared: Collection | AsyncCollection, model: type[Any] | None, indexes: Indexes, times: Times, tag: str | None
 ) -> Any:
     """Return the handle that has the client and the name of `shared`, but is `per_tenant`."""
     scope, namespace, is_blocking = shared._scope, shared._namespace, isinstance(shared, Collection)
     if model is not None:
-        declared = Declaration(scope, namespace, model, indexes, times, per_tenant=True)
+        declared = Declaration(scope, namespace, model, indexes, times, tag, per_tenant=True)
         return (PerTenantTypedCollection if is_blocking else AsyncPerTenantTypedCollection)(scope, declared)
-    require_no_options((), times)
+    require_no_options((), times, tag)
     of_dicts = DeclaredIndexes(None, indexes, scope.types) if indexes else None
     return (PerTenantCollection if is_blocking else AsyncPerTenantCollection)(scope, namespace, of_dicts)

@@ -29,7 +29,7 @@ class Translation:
     def __init__(self, mapping: ModelMapping[Any]) -> None:
         self._mapping = mapping
         self._values = Values(mapping.times, respells=True)
-        self._written = WrittenValues(mapping.times, mapping.fields_of, respells=True)
+        self._written = WrittenValues(mapping.times, respells=True)
         self._identifiers: dict[str, Shape] = {}  # the items that `$[name]` stands for in the update
 
     def path(self, path: str, inside: Shape | None = None) -> tuple[str, Shape]:

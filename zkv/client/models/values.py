@@ -65,7 +65,7 @@ class Values:
     such as an email address is stored as its class spells it. The values of a model have that spelling already.
     """
 
-    def __init__(self, times: Times, _: object = None, *, respells: bool = False) -> None:
+    def __init__(self, times: Times, *, respells: bool = False) -> None:
         self.times = times
         self.respells = respells
         self.adjusted: dict[int, Any] = {}

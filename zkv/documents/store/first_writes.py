@@ -133,7 +133,7 @@ def create_like(store: DocumentStore, namespace: Namespace, like: Collection) ->
         if (yield from catalogue.create(namespace, like.options, has_text=like.has_text)):
             new = yield from catalogue.find_or_create(namespace)
             puts = [Put(new.prefixes[0] + key, value) for key, value in records.items()]
-            new = new._replace(renames=like.renames, text_readers=like.text_readers)
+            new = new._replace(records=like.records, text_readers=like.text_readers)
             yield from catalogue.change_indexes(new, indexes, like.next_index, also=puts)
 
     for _ in attempts():

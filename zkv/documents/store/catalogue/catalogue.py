@@ -26,6 +26,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue import due_records
 from zkv.documents.store.catalogue.access_rights import ALL, Authority
 from zkv.documents.store.catalogue.collection_cache import CollectionCache, InheritedCache
+from zkv.documents.store.catalogue.gates import Gate
 from zkv.documents.store.catalogue.index_library_versions import id_index
 from zkv.documents.store.catalogue.name_rules import check_database, check_name, check_new_name, is_temporary
 from zkv.documents.store.catalogue.placements import Placements
@@ -86,7 +87,7 @@ class Catalogue:
 
     __slots__ = (
         *("_collections", "_environment", "_requirements"),
-        *("authority", "clock", "last_read", "placements", "tenancy"),
+        *("authority", "clock", "gate", "last_read", "placements", "tenancy"),
     )
 
     def __init__(
@@ -101,6 +102,7 @@ class Catalogue:
         self.authority = authority
         self.clock = clock or Clock()
         self.tenancy = tenancy
+        self.gate: Gate | None = None
         self.last_read: list[Collection] = []  # the last collection that was missing or outdated in the cache
         self._environment = environment
         self._collections = CollectionCache()
@@ -110,6 +112,13 @@ class Catalogue:
         """Return a catalogue that shares this one's cache, but checks the rights of `authority`."""
         catalogue = Catalogue(self._environment, authority, self.clock, self.tenancy, self.placements)
         catalogue._collections, catalogue._requirements = self._collections, self._requirements
+        catalogue.gate = self.gate
+        return catalogue
+
+    def behind(self, gate: Gate) -> "Catalogue":
+        """Return a catalogue that differs from this one only in its `gate`."""
+        catalogue = self.with_tenancy(self.tenancy)
+        catalogue.gate = gate
         return catalogue
 
     def with_tenancy(self, tenancy: Tenancy) -> "Catalogue":
@@ -121,7 +130,7 @@ class Catalogue:
     def copy(self) -> "Catalogue":
         """Return a catalogue with its own cache, for a transaction or snapshot, which can see other collections."""
         copy = Catalogue(self._environment, self.authority, self.clock, self.tenancy, self.placements)
-        copy._collections = InheritedCache(self._collections)
+        copy._collections, copy.gate = InheritedCache(self._collections), self.gate
         return copy
 
     def requiring(self, namespace: Namespace, requirement: Requirement) -> "Catalogue":
@@ -136,7 +145,8 @@ class Catalogue:
     def find(self, namespace: Namespace) -> Steps[Collection | None]:
         """Return the cached collection, whose versions the caller must check, or else the result of `current`."""
         known = self.known(namespace)
-        return known if known is not None else (yield from self.current(namespace))
+        is_usable = known is not None and (self.gate is None or self.gate.admits(known))
+        return known if is_usable else (yield from self.current(namespace))
 
     def known(self, namespace: Namespace) -> Collection | None:
         """Return the cached collection without any request, or None if it is not cached."""
@@ -159,10 +169,16 @@ class Catalogue:
         known = self._collections[namespace]
         if self.tenancy.tenant is not None:
             known = self.tenancy.admitted(known)
-        return known if known is not None else (yield from self.current(namespace))
+        is_usable = known is not None and (self.gate is None or self.gate.admits(known))
+        return known if is_usable else (yield from self.current(namespace))
 
     def current(self, namespace: Namespace) -> Steps[Collection | None]:
         """Read and cache the collection as it is now, or return None if there is none. Raises IsView for a view."""
+        while (found := (yield from self._read(namespace))) and self.gate and not self.gate.admits(found):
+            yield from self.gate.settle(found)
+        return found
+
+    def _read(self, namespace: Namespace) -> Steps[Collection | None]:
         known = self.known(namespace)
         if known is not None:
             keys = index_row_keys(known.roots)
@@ -464,7 +480,7 @@ class Catalogue:
         self.authority.require(Right.WRITE, namespace)
         while True:
             site = yield from self.site_of(namespace.database)
-            new = define(site)
+            new = define(site) if self.gate is None else self.gate.with_records(define(site))
             self.forget(new.namespace)
             put = PutIf(name_key(*new.namespace), encode_name_row(new), 0)
             gain = yield from reused_names.gain_rows(new, new.namespace, None, self.stamp())
@@ -525,7 +541,9 @@ class Catalogue:
         new = self._new(
             site, namespace, like.options, indexes, is_sharded=like.shard_key is not None, placement=like.placement
         )
-        return new._replace(declared_key=like.declared_key, is_shard_key_unique=like.is_shard_key_unique)
+        return new._replace(
+            declared_key=like.declared_key, is_shard_key_unique=like.is_shard_key_unique, records=like.records
+        )
 
     def _new(
         self,

@@ -16,7 +16,7 @@ from zkv.documents.store.layout.buckets import bucket_of, bucket_prefixes
 from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, HAS_ROOT, INDEXES, ROOT, index_prefix
 from zkv.documents.values.order import OBJECT, STRING
 
-Rename = tuple[str, str, str]  # see `zkv.client.models.renames`
+ModelRecord = tuple[str, str, str]  # see `zkv.client.models.records`
 ID_INDEX = "_id_"
 GUARD_FIELDS = (("zkv:guard", False), ("_id", False))  # those of each guard index: see `indexes.guard_indexes`
 HASHED_ID: Mapping[str, Any] = {"_id": "hashed"}
@@ -183,7 +183,7 @@ class Collection(NamedTuple):
     - `declared_key`: the shard key that `shardCollection` was given.
     - `placement`: the fields of that key whose hash chooses a document's bucket. If it is empty, that of `_id` does.
     - `cleared_at`: the value of `next_index` when all indexes were last dropped at once.
-    - `renames`: the records of the fields that writing or migrated models have renamed.
+    - `records`: what all its models must agree on.
     - `text_readers`: the migrated models that read a text in `_id` or a unique index as another type.
     - `has_text`: whether a document may have text at a path; see `writing.text_marks`. An absent path can have text.
     """
@@ -205,7 +205,7 @@ class Collection(NamedTuple):
     is_shard_key_unique: bool = False
     placement: tuple[str, ...] = ()
     cleared_at: int = 0
-    renames: frozenset[Rename] = frozenset()
+    records: frozenset[ModelRecord] = frozenset()
     text_readers: frozenset[TextReader] = frozenset()
     has_text: Mapping[str, bool] = {}
 
@@ -405,9 +405,9 @@ def encode_indexes(collection: Collection) -> bytes:
 
 def _with_model_records(collection: Collection) -> bytes:
     """Encode the validator, with the records of models in its field `models`."""
-    if not (collection.renames or collection.text_readers or collection.has_text):
+    if not (collection.records or collection.text_readers or collection.has_text):
         return collection.validation
-    records = [sorted(collection.renames), sorted(collection.text_readers), sorted(collection.has_text.items())]
+    records = [sorted(collection.records), sorted(collection.text_readers), sorted(collection.has_text.items())]
     return encode({"models": records, **(decode(collection.validation) if collection.validation else _NO_VALIDATION)})
 
 
@@ -481,13 +481,13 @@ def _index_row_fields(value: bytes) -> Mapping[str, Any]:
         )
         for row in content["indexes"]
     )
-    validation, (renames, readers, has_text) = _without_model_records(content.get("validation", b""))
+    validation, (records, readers, has_text) = _without_model_records(content.get("validation", b""))
     return dict(
         placed,
         indexes=_without_decoys(indexes),
         next_index=content["next"],
         cleared_at=content.get("cleared", 0),
-        renames=frozenset((kind, path, name) for kind, path, name in renames),
+        records=frozenset((kind, path, name) for kind, path, name in records),
         text_readers=frozenset(
             TextReader(path, kind, tuple(required), tuple(map(tuple, tags))) for path, kind, required, tags in readers
         ),

@@ -214,7 +214,7 @@ class CollectionRestore:
         """
         catalogue, saved = self._state.catalogue, self._saved.collection
         while (found := (yield from catalogue.current(self._new.namespace))) is not None:
-            whole = found._replace(validation=saved.validation, renames=saved.renames, text_readers=saved.text_readers)
+            whole = found._replace(validation=saved.validation, records=saved.records, text_readers=saved.text_readers)
             if (yield from catalogue.change_indexes(whole, self._saved.ready_indexes, saved.next_index)):
                 break
         if found is None:

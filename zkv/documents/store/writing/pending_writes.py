@@ -30,6 +30,7 @@ class PendingWrite:
     __slots__ = (
         "collection",
         "form",
+        "gate",
         "has_left",
         "is_taken",
         "meter",
@@ -61,7 +62,7 @@ class PendingWrite:
         self.retry = retry
         self.statement = statement
         self.validates = state.validates
-        self.form = state.form
+        self.form, self.gate = state.form, state.catalogue.gate
         self.tenancy = state.catalogue.tenancy
         self.collection: Collection | None = None  # that of the attempt which has given the write its outcome
         self.meter = CURRENT.get()

@@ -403,6 +403,8 @@ def _fits(collection: Collection, first: PendingWrite, write: PendingWrite) -> b
     """Whether a write can be in the commit of the first one."""
     if write.tenancy.tenant is not None and not write.tenancy.admits(collection):
         return False
+    if write.gate is not None and not write.gate.admits(collection):
+        return False
     if write.retry is not None and not write.retry.knows_former(collection):
         return False
     if write.retry is None and write.meter is not first.meter and first.meter.has_time_limit:

@@ -1,0 +1,52 @@
+"""Decides whether the models that one program declares for a collection fit together, so that no call needs a guess."""
+
+from collections.abc import Sequence
+from itertools import permutations
+from typing import Any, Final, Literal
+
+from zkv.client.models.records import ModelRecords
+from zkv.client.models.shapes import Refused
+
+_ADD_TAG: Final = (
+    'give each model a tag such as `kind: Literal["cat"] = "cat"`, declare it with tag="kind", store the tags by a '
+    'migration such as `@cats.migration({"kind": None, "lives": {"$exists": True}})`, and run `zkv migrate`'
+)
+
+
+def conflict_of(models: Sequence[ModelRecords]) -> str:
+    """Say why one program must not declare these models for one collection, or return ""."""
+    models = list(filter(_is_usable, models))
+    for one, other in permutations(models, 2):
+        names = f"{one.mapping.model.__name__} and {other.mapping.model.__name__}"
+        if one.mapping.tag != other.mapping.tag:
+            return f"{names} are declared with different tags; give all of them the same `tag`"
+        for _, path, new in one.contradicted(other.own):
+            return (
+                f"{names} store `{path}` under different names; declare `Field(alias={new!r})` in both, or remove one"
+            )
+        if set(one.kinds) == set(other.kinds) and _literals(one) != _literals(other):
+            return f"{names} differ in a `Literal` of one value, so they are two kinds; {_ADD_TAG}"
+    for kinds in {frozenset(one.kinds) for one in models}:
+        alike = [one.mapping for one in models if set(one.kinds) == kinds]
+        fields = [{"_id", *(field.stored for field in one.fields)} for one in alike]
+        if set().union(*fields) not in fields:
+            names = " and ".join(one.model.__name__ for one in alike)
+            return f"none of {names} has all fields of the others; declare such a model too, or {_ADD_TAG}"
+    return ""
+
+
+def _is_usable(model: ModelRecords) -> bool:
+    """A model whose annotations zkv cannot read is refused by its own calls, and has stored nothing."""
+    try:
+        return model.mapping.fields is not None
+    except (Refused, NameError):
+        return False
+
+
+def _literals(model: ModelRecords) -> dict[str, Any]:
+    fixed = [
+        one
+        for one in model.mapping.fields
+        if one.shape.allows(Literal) and len(one.shape.choices) == len(one.shape.options) == 1
+    ]
+    return {one.stored: one.shape.choices[0] for one in fixed}

@@ -41,8 +41,8 @@ def _write(module: ModuleType, names: Sequence[int], draft: str, expires_s: floa
 
 
 def _drafts(module: ModuleType, name: int) -> list[str]:
-    with module.app.tenant(name):
-        return sorted(module.drafts.distinct("_id"))
+    """List the stored drafts. The app's own handle would hide the expired ones."""
+    return sorted(module.app.client.documents(f"{module.app.name}:{name}").drafts.distinct("_id"))
 
 
 def _idle_ms(cluster: Cluster, worker: int, idle_s: float) -> float:

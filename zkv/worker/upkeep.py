@@ -10,9 +10,13 @@ from functools import partial
 from typing import Any, Final
 
 from zkv.client.documents.async_metering import run_metered
-from zkv.client.documents.blocking import new_store
+from zkv.client.documents.blocking import environment
+from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import AsyncAsk, run_async, start, submit
+from zkv.core.apps.tasks.cluster_time import ClusterTime
 from zkv.core.client.request import Request
+from zkv.core.client.steps import Steps
+from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.operations.upkeep_duties import Duty
 from zkv.errors import ZkvError
 from zkv.net import machine
@@ -24,10 +28,16 @@ _CLOSE_S: Final = 1.0
 
 
 class AppUpkeep:
-    """The upkeep of one app. `is_busy` says whether jobs are running."""
+    """The upkeep of one app. `is_busy` says whether jobs are running.
+
+    All duties use the cluster's time, so a worker whose clock is ahead deletes no live document.
+    """
 
     def __init__(self, app: str, ask: AsyncAsk, is_busy: Callable[[], bool]) -> None:
-        self._upkeep = new_store().upkeep(app)
+        time = self._time = ClusterTime(surroundings())
+        self._upkeep = DocumentStore(lambda: environment()._replace(now_ms=time.now_ms()), runs_together=True).upkeep(
+            app
+        )
         self._ask = ask
         self._is_busy = is_busy
         self._resume_s = 0.0  # until then, the duties have used up their share
@@ -60,12 +70,16 @@ class AppUpkeep:
                 await asyncio.sleep(ROUND_S)
 
     async def _run_once(self, duty: Duty, ask: Callable[[Request[Any]], Awaitable[Any]]) -> bool:
-        (outcome,) = await asyncio.gather(run_metered(duty.run(), ask), return_exceptions=True)
+        (outcome,) = await asyncio.gather(run_metered(self._round_of(duty), ask), return_exceptions=True)
         if isinstance(outcome, ZkvError):
             LOG.warning("the worker cannot %s: %s", duty.what, outcome)
         elif isinstance(outcome, BaseException):  # a bug must end neither the jobs nor the next rounds
             LOG.error("the worker cannot %s", duty.what, exc_info=outcome)
         return outcome is True
+
+    def _round_of(self, duty: Duty) -> Steps[object]:
+        yield from self._time.read_ms()
+        return (yield from duty.run())
 
     def _within_share(self) -> Callable[[Request[Any]], Awaitable[Any]]:
         """Return an `ask` for one round, which first waits for as long as the computation before it demands."""

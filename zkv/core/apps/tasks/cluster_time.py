@@ -1,4 +1,4 @@
-"""The cluster's time of day, by which producers and workers judge dates and ticks (rule 75)."""
+"""The cluster's time of day, by which producers and workers judge dates and ticks, and apps the expiry (rule 75)."""
 
 from contextlib import suppress
 from math import inf
@@ -8,10 +8,11 @@ from zkv.core.apps.queues.settings import Surroundings
 from zkv.core.client import admin
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.cluster_clock import ClusterClock
-from zkv.errors import ZkvError
+from zkv.errors import Unavailable, ZkvError
 
 _OVERDUE_S: Final = 50
 _RETRY_MS: Final = 5_000
+_FIRST_COMPARISONS: Final = 3  # of `read_ms`; each may take longer than the one before
 
 
 class ClusterTime:
@@ -36,22 +37,46 @@ class ClusterTime:
     def compare(self) -> Steps[None]:
         """Compare the clocks if that is due."""
         self.is_needed = True
-        began_s = self._around.now_ms() / 1_000
-        if self._clock.is_due(began_s, self._own_offset_s()):
+        if self._clock.is_due(self._around.now_ms() / 1_000, self._own_offset_s()):
             with suppress(ZkvError):
-                answers = yield from result_of(admin.clocks())
-                ended_s, own_offset_s = self._around.now_ms() / 1_000, self._own_offset_s()
-                self._clock.compare(answers, began_s, ended_s, own_offset_s)
-                if not self._clock.is_due(ended_s, own_offset_s):  # the comparison has decided
-                    self._doubt_s = ended_s - began_s if self._clock.ahead_s else 0.0
+                yield from self._compare()
 
     def compare_if_overdue(self) -> Steps[None]:
         """Compare less often, for a caller that enqueues or claims jobs: a silent host delays each comparison."""
-        now_ms = self._around.now_ms()
-        is_overdue = not self.is_known or self._clock.is_due(now_ms / 1_000 - _OVERDUE_S, self._own_offset_s())
-        if is_overdue and now_ms >= self._retry_ms:
+        if self._is_overdue():
             yield from self.compare()
             self._retry_ms = self._around.now_ms() + _RETRY_MS
+
+    def known_ms(self) -> int | None:
+        """Return `now_ms`, or None if `read_ms` would compare the clocks first."""
+        return self.now_ms() if self.is_known and not self._is_overdue() else None
+
+    def read_ms(self) -> Steps[int]:
+        """Return `now_ms`, but never the unconfirmed time of this machine. Raises ZkvError if no clocks agree."""
+        if self.is_known and self._is_overdue():
+            self._retry_ms = self._around.now_ms() + _RETRY_MS  # so concurrent callers go on with the last comparison
+            yield from self.compare()
+        for _ in range(_FIRST_COMPARISONS):
+            if not self.is_known:
+                yield from self._compare()
+        if not self.is_known:
+            what = "the time of the cluster is unknown, because too few of its machines answer or their clocks disagree"
+            raise Unavailable(what, effect="none")
+        return self.now_ms()
+
+    def _is_overdue(self) -> bool:
+        now_ms = self._around.now_ms()
+        if now_ms < self._retry_ms:
+            return False
+        return not self.is_known or self._clock.is_due(now_ms / 1_000 - _OVERDUE_S, self._own_offset_s())
+
+    def _compare(self) -> Steps[None]:
+        began_s = self._around.now_ms() / 1_000
+        answers = yield from result_of(admin.clocks())
+        ended_s, own_offset_s = self._around.now_ms() / 1_000, self._own_offset_s()
+        self._clock.compare(answers, began_s, ended_s, own_offset_s)
+        if not self._clock.is_due(ended_s, own_offset_s):  # the comparison has decided
+            self._doubt_s = ended_s - began_s if self._clock.ahead_s else 0.0
 
     def _own_offset_s(self) -> float:
         return (self._around.wall_ms() - self._around.now_ms()) / 1_000

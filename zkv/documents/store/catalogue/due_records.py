@@ -26,6 +26,11 @@ def is_ttl(index: Index) -> bool:
     return index.options.get("expireAfterSeconds") is not None and not index.kind  # a location is no date
 
 
+def has_ttl(collection: Collection) -> bool:
+    """Whether the collection has a ready ordinary index with `expireAfterSeconds`, so that documents can expire."""
+    return any(map(is_ttl, collection.ready_indexes))
+
+
 def ttl_ms(index: Index) -> int:
     """How long after its date in this TTL index a document expires."""
     return round(float(index.options["expireAfterSeconds"]) * 1_000)

@@ -21,6 +21,7 @@ from zkv.documents.store.catalogue.recent_duplicates import RecentDuplicates
 from zkv.documents.store.catalogue.sample_segments import RecentSegments
 from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
 from zkv.documents.store.catalogue.tenancy import joined_namespace
+from zkv.documents.store.catalogue.time_of_day import EnvironmentTime, TimeOfDay
 from zkv.documents.store.catalogue.validators import WriteCheck
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.layout import limits
@@ -64,6 +65,9 @@ class StoreState(NamedTuple):
     # Builds are in a layer above queries.
     build_guard_index: Callable[["StoreState", Namespace, Form, Sequence[WantedGuard]], Steps[bool]]
     allow_nulls: Callable[["StoreState", Collection, Index], Steps[None]]  # see `index_builds.optional_fields`
+    given_time: TimeOfDay | None = None  # in place of that of the environment
+    hides_expired: bool = False  # by `time`: see `expiry`
+    awaited_ttls: Callable[[Collection], Sequence[Index]] | None = None  # declared, but not built yet
     validates: bool | WriteCheck = True
     collation: Collation | None = None
     is_in_transaction: bool = False
@@ -101,6 +105,11 @@ class StoreState(NamedTuple):
     def is_at_one_moment(self) -> bool:
         """Whether the operation runs in a transaction or on a snapshot, so that its reads already show one moment."""
         return self.is_in_transaction or self.is_on_snapshot
+
+    @property
+    def time(self) -> TimeOfDay:
+        """The time by which documents expire."""
+        return self.given_time or EnvironmentTime(self.environment)
 
     @property
     def disk(self) -> Disk | None:

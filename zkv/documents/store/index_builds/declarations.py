@@ -71,7 +71,7 @@ def records_of(collection: Collection) -> Steps[dict[bytes, bytes]]:
 
 def has_documents(state: StoreState, collection: Collection, filter: Mapping[str, Any], count: int) -> Steps[bool]:
     """Whether at least `count` stored documents match."""
-    matches = Matches(state, collection.namespace, Query(filter, limit=count))
+    matches = Matches(state._replace(hides_expired=False), collection.namespace, Query(filter, limit=count))
     while count > 0 and not matches.is_finished:
         count -= len((yield from matches.next_page(count)))
     return count <= 0

@@ -109,6 +109,7 @@ BUILD_CONFLICTS = 8  # After this many changed documents in one page, an index b
 # a slow client that has lost its lease replaces nothing (rule 43).
 BUILD_LEASE_MS = 5_000
 EXPIRY_COLLECTIONS = 250  # One round checks this many collections for writes that affect a TTL index.
+EXPIRED_ENTRIES = 800  # If fewer documents have expired, the counts and skips of an app still need only index entries.
 EXPIRY_TURN_ROWS = (
     2_000  # After this many expired documents in an index of a tenant, the other tenants get their turns.
 )

@@ -15,6 +15,7 @@ from zkv.documents.aggregation.used_paths import pipeline_paths
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.catalogue.time_of_day import FixedTime
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
@@ -59,6 +60,9 @@ def aggregate(
     if has_form:
         query = query._replace(variables=variables_of(environment, pipeline.constants))
     require_rights(state, namespace, pipeline)
+    writing = state
+    if pipeline.foreign:  # its joins see the same documents as expired
+        state = state._replace(given_time=FixedTime(state.time))
     foreign = Foreign(state, namespace.database)
     start = partial(pipeline.run, foreign=foreign, environment=environment, disk=state.disk)
     has_documents = bool(stages) and "$documents" in stages[0]  # then the collection is not read
@@ -85,7 +89,7 @@ def aggregate(
     if pipeline.output.replaces_collection:
         yield from replace_collection(state, target, results)
     else:
-        yield from merge(state, target, pipeline.output, results)
+        yield from merge(writing, target, pipeline.output, results)
     return ResultCursor(iter(()))
 
 

@@ -5,6 +5,7 @@ from functools import partial
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.capped.rows import read_totals
+from zkv.documents.store.catalogue.expiry import Expiry, can_expire, read_expiry
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document
@@ -16,6 +17,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.index_statistics import index_sizes
 from zkv.documents.store.planning.hints import is_id_hint
 from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.reading.expired_entries import expired_ids, leave_out_expired
 from zkv.documents.store.reading.form_matches import matches_of
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.reading.read_consistency import at_one_moment
@@ -27,10 +29,8 @@ def count(state: StoreState, namespace: Namespace, query: Query, matches: Matche
 
     `explain` passes `matches`, the run of the query without its sort, to see afterwards what was read.
     """
-    found: int | None
-    if is_total(query):
-        found = yield from _total(state, namespace)
-    else:
+    found = (yield from _total(state, namespace)) if is_total(query) else None
+    if found is None:
         matches = matches or matches_of(state, namespace, query._replace(sort={}))
         most = query.skip + query.limit if query.limit else None
         nothing: int | None = 0
@@ -49,7 +49,7 @@ def is_total(query: Query) -> bool:
 
 def collection_stats(state: StoreState, namespace: Namespace) -> Steps[Document]:
     """Build the reply of `collStats`. Sizes are estimated from a sample. An absent collection counts as empty."""
-    documents = yield from _total(state, namespace)
+    documents = (yield from _total(state._replace(hides_expired=False), namespace)) or 0
     collection = yield from state.catalogue.current(namespace)
     average = (yield from _average_size(collection)) if collection is not None and documents else 0
     capped = (yield from _capped_stats(collection)) if collection is not None else {}
@@ -94,33 +94,53 @@ def _count_matches(matches: Matches) -> Steps[int]:
 def _count_entries(state: StoreState, matches: Matches, most: int | None, opened: OpenCollection) -> Steps[int | None]:
     """Count the matching documents by index entries alone. The count may stop once it has reached `most`.
 
-    Returns None if the entries do not express the whole filter.
+    Returns None if the entries do not express the whole filter, or if many documents have expired.
     """
     plan = yield from matches.covered_plan(opened.collection)
     if plan is None:
         return None
     opened.indexes, opened.buckets = plan.indexes, matches.buckets or opened.buckets
-    found = yield from at_one_moment(
-        state, opened, partial(entries_in, state, plan, opened, most), guard=matches.guard(opened)
-    )
+    expiry = (yield from read_expiry(state, opened.collection)) if can_expire(state, opened.collection) else None
+    read = partial(_entries_in, state, plan, opened, most, expiry)
+    found = yield from at_one_moment(state, opened, read, lambda found: found is not None, guard=matches.guard(opened))
     yield from opened.check()
     matches.keys_counted = opened.keys_examined
     return found
 
 
-def entries_in(state: StoreState, plan: Plan, opened: OpenCollection, most: int | None) -> Steps[int]:
+def _entries_in(
+    state: StoreState, plan: Plan, opened: OpenCollection, most: int | None, expiry: Expiry | None
+) -> Steps[int | None]:
     """Count the documents that have entries in the plan's scans. Counting may stop once it has reached `most`."""
-    if opened.collection.placement and len(opened.buckets) > 1 and not state.is_at_one_moment:
+    if expiry is not None:
+        yield from leave_out_expired(state, opened, expiry)
+        if opened.expired is None:
+            return None
+    elif opened.collection.placement and len(opened.buckets) > 1 and not state.is_at_one_moment:
         yield from count_moves(opened.collection)  # so the check notices a document that both of its rounds miss
     sources = plan._replace(is_sorted=False).entries(opened, state.run_all)
     return max((yield from state.run_all([source.count(most) for source in sources])))  # they count together
 
 
-def _total(state: StoreState, namespace: Namespace) -> Steps[int]:
-    def read(opened: OpenCollection) -> Steps[int]:
+def _total(state: StoreState, namespace: Namespace) -> Steps[int | None]:
+    """Return the number of all documents, or None if only they show which of them have expired."""
+
+    def read(opened: OpenCollection) -> Steps[int | None]:
+        if can_expire(state, opened.collection):
+            return _live_total(state, opened)
         return at_one_moment(state, opened, partial(_sum_of_counts, state, opened))
 
     return read_checked(state.catalogue, namespace, read, 0)
+
+
+def _live_total(state: StoreState, opened: OpenCollection) -> Steps[int | None]:
+    expiry = yield from read_expiry(state, opened.collection)
+
+    def read() -> Steps[int]:
+        expired = yield from expired_ids(state, opened, expiry)
+        return (yield from _sum_of_counts(state, opened)) - len(expired)
+
+    return (yield from at_one_moment(state, opened, read)) if expiry.has_entries else None
 
 
 def _sum_of_counts(state: StoreState, opened: OpenCollection) -> Steps[int]:

@@ -11,6 +11,7 @@ from math import inf
 from typing import NamedTuple
 
 from zkv.documents.store.catalogue.catalogue import read_rows
+from zkv.documents.store.catalogue.due_records import has_ttl
 from zkv.documents.store.catalogue.rotation import Rotation
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
@@ -71,7 +72,7 @@ class ExpirySchedule:
             return 0
         markers = {root + INDEXES: version for root, version in zip(collection.roots, collection.versions, strict=True)}
         due_ms = inf
-        if ttl_indexes.has_ttl(collection):  # the markers are read first, so that they show each later write
+        if has_ttl(collection):  # the markers are read first, so that they show each later write
             markers = (yield from _versions([root + kind for root in collection.roots for kind in MARKERS])) | markers
             due_ms = yield from ttl_indexes.first_expiry_ms(state, collection)
         # A collection with expired documents stays due, so the next round looks up the time of its next document.

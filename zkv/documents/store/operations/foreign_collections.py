@@ -79,8 +79,9 @@ class Foreign:
         return with_answers(self._state.run_all(operations), _send)
 
     def count(self, name: str) -> Steps[int]:
-        """Count the documents of a collection. For a view, count its source collection, without the view's pipeline."""
-        found = yield from self._unless_view(name, count(self._state, self._namespace(name), Query()))
+        """Count the stored documents of a collection. For a view, count its source collection, without its pipeline."""
+        stored = self._state._replace(hides_expired=False)
+        found = yield from self._unless_view(name, count(stored, self._namespace(name), Query()))
         if found is not None:
             return found
         view, inner = self._views[name]

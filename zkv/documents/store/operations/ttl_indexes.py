@@ -3,9 +3,6 @@
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Any
-
-from bson.datetime_ms import DatetimeMS
 
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
@@ -14,7 +11,8 @@ from zkv.documents.collation.icu_limits import on_indexed_texts
 from zkv.documents.collation.scopes import steps_through
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.catalogue import read_rows
-from zkv.documents.store.catalogue.due_records import dates_prefix, expiry_ms, is_ttl, ttl_ms
+from zkv.documents.store.catalogue.due_records import dates_prefix, expiry_ms, has_ttl, is_ttl
+from zkv.documents.store.catalogue.expiry import Expiry
 from zkv.documents.store.catalogue.rotation import Rotation
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
@@ -28,11 +26,6 @@ from zkv.documents.store.writing.update_delete_many import modify_all
 
 class _IndexChanged(Exception):
     """The TTL index was dropped or changed while its documents were deleted."""
-
-
-def has_ttl(collection: Collection) -> bool:
-    """Whether the collection has a ready ordinary index with `expireAfterSeconds`, so that documents can expire."""
-    return any(map(is_ttl, collection.ready_indexes))
 
 
 def collections_with_ttl(prefix: bytes = CATALOGUE_NAMES) -> Steps[list[Namespace]]:
@@ -55,11 +48,13 @@ def _row_has_ttl(listed: Collection, row: Row | None) -> bool:
 
 def expire(state: StoreState, collection: Collection, most: int = 0) -> Steps[int]:
     """Delete the expired documents of a collection, or the `most` oldest of each index. Returns their number."""
-    deleted = 0
-    for index in filter(is_ttl, collection.ready_indexes):
+    deleted, expiry = 0, Expiry(collection, state.environment().now_ms)
+    for index in expiry.indexes:
         catalogue = state.catalogue.requiring(collection.namespace, partial(_require_index, collection, index))
-        query = _expired(index, state.environment().now_ms)._replace(limit=most)
-        deletion = modify_all(state._replace(catalogue=catalogue), collection.namespace, query, None)
+        query = Query(expiry.filter_of(index), limit=most, hint=index, collation=index.declared_collation or SIMPLE)
+        deletion = modify_all(
+            state._replace(catalogue=catalogue, hides_expired=False), collection.namespace, query, None
+        )
         with suppress(_IndexChanged):
             deleted += (yield from steps_through(on_indexed_texts, deletion))[1]
     return deleted
@@ -86,14 +81,3 @@ def _require_index(before: Collection, index: Index, collection: Collection | No
     found = collection.index_numbered(index.number) if collection is not None and collection.id == before.id else None
     if found is None or not found.is_ready or found.options != index.options:
         raise _IndexChanged
-
-
-def _expired(index: Index, now_ms: int) -> Query:
-    """Build the query for the documents in this TTL index whose date is at least `expireAfterSeconds` old."""
-    ((path, _),) = index.fields
-    limit_ms = now_ms - ttl_ms(index)
-    given: dict[str, Any] = dict(index.partial_filter or {})
-    if path in given:
-        given["$and"] = [{path: given.pop(path)}, *given.get("$and", ())]
-    collation = index.declared_collation or SIMPLE
-    return Query({path: {"$lte": DatetimeMS(limit_ms)}, **given}, hint=index, collation=collation)

@@ -7,10 +7,11 @@ from typing import Any, TypeVar
 from zkv.core.client.request import KeyRequest
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store.catalogue.catalogue import is_current
+from zkv.documents.store.catalogue.expiry import Expiry, can_expire, read_expiry
 from zkv.documents.store.catalogue.forms import encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import requests
-from zkv.documents.store.layout.bson_codec import encode
+from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.exact_bson import exact_document
 from zkv.documents.store.layout.keys import INDEXES
@@ -75,21 +76,30 @@ class IdCursor:
             cursor = FindCursor(Matches(self._state, self._namespace, query), self._project)
             self._rest = None if is_unique else cursor
             return (yield from cursor.next_batch(count, byte_limit))
+        expiry = None
+        if can_expire(self._state, opened.collection):
+            expiry = yield from read_expiry(self._state, opened.collection)
         if (form := self._state.form) is not None and opened.collection.may_have_text_id:
             self._other_ids = encoded_other_ids(form, self._query.filter)
         found = yield from (self._read_placed(opened) if opened.collection.placement else self._read_row(opened))
         if not found and form is not None:
             if form.ids_need_plan:
-                cursor = FindCursor(matches_of(self._state, self._namespace, self._query), self._project)
-                return (yield from cursor.next_batch(count, byte_limit))
+                return (yield from self._by_plan(count, byte_limit))
             if form.reads_text_ids and opened.collection.may_have_text_id:
                 ids = [required_id(self._query.filter)]
                 found = self._limited((yield from with_text_id(form, opened.collection, ids, self._state.run_all)))
+        if expiry is not None and any(expiry.has(decode(content)) for content in found):
+            has_twins = form is not None and (form.ids_need_plan or form.reads_text_ids)
+            return (yield from self._by_plan(count, byte_limit)) if has_twins else []
         if self._project is None or not found:
             return found
         if self._state.reads is not None:
             self._state.reads.documents += 1
         return [encode(self._project(exact_document(found[0])))]
+
+    def _by_plan(self, count: int, byte_limit: int) -> Steps[list[bytes]]:
+        cursor = FindCursor(matches_of(self._state, self._namespace, self._query), self._project)
+        return cursor.next_batch(count, byte_limit)
 
     def _read_row(self, opened: OpenCollection) -> Steps[list[bytes]]:
         read = IdRead(self._state, opened.collection, self._encoded_id, self._other_ids)
@@ -130,12 +140,18 @@ class IdRead:
     """The one `request` of a query by `_id`: it reads the document's row and the index row of its bucket.
 
     The caller sees the encoded `others` as the same `_id`. The request also reads them if that adds no request.
-    None says that it sees no text as this `_id`.
+    None says that it sees no text as this `_id`. `checked_batch` returns no document that `expiry` has.
     """
 
     def __init__(
-        self, state: StoreState, collection: Collection, encoded_id: bytes, others: Sequence[bytes] | None = None
+        self,
+        state: StoreState,
+        collection: Collection,
+        encoded_id: bytes,
+        others: Sequence[bytes] | None = None,
+        expiry: Expiry | None = None,
     ) -> None:
+        self._expiry = expiry
         self._state = state
         self._collection = collection
         self.bucket = bucket = collection.bucket(encoded_id)
@@ -154,11 +170,13 @@ class IdRead:
     def checked_batch(self, rows: Mapping[bytes, Row | None]) -> list[bytes] | None:
         """Turn the reply to `request` into the batch, or return None if the caller needs `DocumentStore.find`.
 
-        That is so if the cached collection may be out of date, or if the document is stored in pieces.
+        That is so if the cached collection may be out of date, or if the document is stored in pieces or has expired.
         """
         if rows[self.key] is None and (self._collection.has_roots or self._others is not None):
             return None
         batch = self.whole_batch(rows) if is_current(self._collection, self.bucket, rows[self.index_key]) else None
+        if self._expiry is not None and batch and self._expiry.has(decode(batch[0])):
+            return None
         if self._state.catalogue.tenancy.tenant is not None and batch is not None:
             self._state.catalogue.tenancy.confirm(self._collection)
         return batch

@@ -18,6 +18,7 @@ from zkv.documents.query.normal_form import REWRITTEN, normal_form
 from zkv.documents.query.projection import Project, plain_projection
 from zkv.documents.query.used_paths import Paths, filter_paths, sort_paths, united
 from zkv.documents.slow_queries import READ_MIN, READ_PER_RESULT_MIN, SlowQuery
+from zkv.documents.store.catalogue.expiry import Expiry, can_expire, read_expiry
 from zkv.documents.store.catalogue.index_library_versions import require_readable
 from zkv.documents.store.catalogue.known_declarations import with_way_out
 from zkv.documents.store.catalogue.state import StoreState
@@ -37,6 +38,7 @@ from zkv.documents.store.planning.plan_comparison import Contest, Goal
 from zkv.documents.store.planning.shapes import plans_by_shape
 from zkv.documents.store.planning.target_buckets import target_buckets
 from zkv.documents.store.planning.text_plans import no_text_index, with_scores
+from zkv.documents.store.reading.expired_entries import leave_out_expired, live_documents
 from zkv.documents.store.reading.index_gain import IndexGain
 from zkv.documents.store.reading.intercepted_requests import with_requests
 from zkv.documents.store.reading.moved_documents import MovesSource
@@ -84,6 +86,7 @@ class Matches:
     is_returned_whole = False
     placed: Collection | None = None  # the collection, if it has a placement
     buckets: Sequence[int] = ()  # those of `placed` that can have matches
+    expiry: Expiry | None = None  # the documents that the run leaves out, by the time of its beginning
     _normal_form: Mapping[str, Any] | None = None  # of the filter, if it can differ
     _planned_for: Collection | None = None  # see `plan_ahead`
     _beside_ids: Filter | None = None  # the other conditions of a filter that lists `_id`s
@@ -360,6 +363,9 @@ class Matches:
 
     def _from_beginning(self, consume: Callable[[], Steps[T]], *, may_mix: bool) -> Steps[T]:
         def attempt(opened: OpenCollection) -> "Steps[list[T]]":
+            self.expiry = None
+            if can_expire(self._state, opened.collection):
+                yield from self._begin_expiry(opened)
             self._begin(opened)
             return [(yield from opened.checked_once(consume()))]
 
@@ -396,6 +402,16 @@ class Matches:
     def _after_opening(self, collection: Collection, steps: Steps[T]) -> Steps[T]:
         yield from self._open_contest(collection)
         return (yield from steps)
+
+    def _begin_expiry(self, opened: OpenCollection) -> Steps[None]:
+        """Set `expiry`. If index entries can stand in for documents, also find out which of these have expired."""
+        self.expiry, query = (yield from read_expiry(self._state, opened.collection)), self._query
+        opened.expired, opened.hidden = None, 0
+        if any(plan.reader if query.distinct else plan.is_covered for plan in self.plans) and (
+            query.skip or query.needs_only_ids or query.distinct
+        ):
+            opened.buckets = self.buckets or opened.buckets
+            yield from leave_out_expired(self._state, opened, self.expiry)
 
     def _begin(self, opened: OpenCollection) -> None:
         self._begin_plan(opened)
@@ -515,6 +531,8 @@ class Matches:
         return self._skip + (wanted if self._left is None else min(wanted, self._left))
 
     def _following_page(self, opened: OpenCollection, wanted: int | None) -> Steps[Sequence[Stored]]:
+        if self.expiry is not None:
+            opened.expired = None  # those of the first moment can be outdated
         try:
             if self._sorted is not None:
                 yield from opened.check()
@@ -561,10 +579,10 @@ class Matches:
         """Read the source's next page and return its matches. Updates the counts, the contest and `is_finished`."""
         assert self._source is not None
         assert self.plan is not None
-        if not self.plan.is_exact:
+        assert self._opened is not None
+        if not self.plan.is_exact or self._opened.hidden:
             wanted = max(wanted, self._page_rows)
             self._page_rows = min(2 * self._page_rows, limits.PAGE_ROWS)
-        assert self._opened is not None
         contest, entries = self._contest, self._opened.keys_examined
         if contest is not None:
             wanted = min(wanted, contest.page_rows)
@@ -572,6 +590,8 @@ class Matches:
         if self._state.is_in_transaction and self.plan.needs_filter and not (self.plan.scans or self.plan.ids):
             steps = searching(steps, self._query.filter, self.filter)
         found = yield from steps
+        if self.expiry is not None:
+            found = live_documents(self._opened, self.expiry, found)
         self.is_finished = self._source.is_finished
         if self._query.needs_only_ids and any(type(one) is BareId for one in found):
             return self._matching_ids(found)

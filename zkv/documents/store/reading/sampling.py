@@ -73,7 +73,11 @@ class _Draws:
     @property
     def is_finished(self) -> bool:
         """Whether `size` different documents were drawn, or the scan that has replaced the draws has ended."""
-        return self._all.is_finished if self._all is not None else len(self._seen) >= self._size
+        return self._all.is_finished if self._all is not None else self._wanted <= 0
+
+    @property
+    def _wanted(self) -> int:
+        return self._size + self._opened.hidden - len(self._seen)
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
         """Draw further random documents. If draws are too costly or keep missing, scan the collection instead."""
@@ -84,7 +88,7 @@ class _Draws:
         if self._all is not None:
             return [one for one in (yield from self._all.next_page(limit)) if one.encoded_id not in self._seen]
         assert self._segments is not None
-        return (yield from self._draw(self._segments, min(self._size - len(self._seen), limits.RANGES_AT_ONCE)))
+        return (yield from self._draw(self._segments, min(self._wanted, limits.RANGES_AT_ONCE)))
 
     def _map(self) -> Steps[Segments | None]:
         """Return the cached or a new map of segments, or None if reading all documents is cheaper.

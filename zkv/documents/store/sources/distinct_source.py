@@ -129,13 +129,14 @@ class DistinctSource:
 
     def _firsts(self, page: ScanPage) -> list[_Entry]:
         firsts: list[_Entry] = []
-        reverse, is_unique = self._jumps.reverse, self._index.is_unique
+        reverse, is_unique, expired = self._jumps.reverse, self._index.is_unique, self._opened.expired
         for key, version, value in each(page.rows):
             if not firsts or (key < firsts[-1].end if reverse else key >= firsts[-1].end):
                 size = len(key) if is_unique else len(self._prefix) + int.from_bytes(value, "big")
-                values = key[len(self._prefix) : size]
-                end = self._past_value(values) or self._past(key)
-                firsts.append(_Entry(key, version, values, value if is_unique else key[size:], end))
+                values, encoded = key[len(self._prefix) : size], value if is_unique else key[size:]
+                is_live = expired is not None and encoded not in expired
+                end = (self._past_value(values) if is_live else None) or self._past(key)
+                firsts.append(_Entry(key, version, values, encoded, end))
         return firsts
 
     def _past_value(self, values: bytes) -> bytes | None:

@@ -6,7 +6,7 @@ collection and the indexes in use still exist, because their rows are deleted on
 the caller gets at once need only one check, at the end.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from typing import TypeVar
 
 from zkv.core.shard.key_layout import Row
@@ -21,6 +21,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.errors import NoSuchTable
 
 T = TypeVar("T")
+_NO_IDS: Set[bytes] = frozenset()
 
 
 class ChangedCollection(Exception):
@@ -53,7 +54,10 @@ class OpenCollection:
     ChangedCollection.
 
     - `buckets`: the buckets that can have the documents which the read wants.
+    - `expired`: the encoded `_id`s whose entries the sources leave out. If it is None, any entry can be that of an
+      expired document, so no entry may stand in for its document.
     - `found_in`: with a placement, the bucket in which an index entry has named each unread document.
+    - `hidden`: the number of documents that were read, and have turned out to be expired.
     - `indexes`: the indexes that the read uses.
     - `is_confirmed`: the collection was current at some moment of the read.
     - `is_paged`: the query has a skip or a limit above 1, so its order must be the same for each of these.
@@ -67,7 +71,9 @@ class OpenCollection:
         "_unchecked",
         "buckets",
         "collection",
+        "expired",
         "found_in",
+        "hidden",
         "indexes",
         "is_confirmed",
         "is_paged",
@@ -82,7 +88,8 @@ class OpenCollection:
         self.collection = collection
         self.indexes: Sequence[Index] = ()
         self.keys_examined = 0
-        self.passed = 0
+        self.passed = self.hidden = 0
+        self.expired: Set[bytes] | None = _NO_IDS
         self.is_confirmed = False
         self.is_paged = False
         self.needs_moment = True

@@ -207,6 +207,11 @@ class IndexSource:
         return not self._ranges and not self._unread
 
     @property
+    def seen(self) -> set[bytes]:
+        """The encoded `_id`s so far, with those of the sources that share them."""
+        return self._seen
+
+    @property
     def lookup(self) -> tuple[bytes, bytes]:
         """The first range of keys, which identifies this lookup in `RecentEntries`. Ask before the first page."""
         scan, (low, high) = self._ranges[0]
@@ -234,7 +239,7 @@ class IndexSource:
     @property
     def can_skip(self) -> bool:
         """Whether `skip` can go on. It stops at a long entry, whose place in the order only the documents tell."""
-        return not self.is_finished and all(map(self._is_short, self._unread[:1]))
+        return self._opened.expired is not None and not self.is_finished and all(map(self._is_short, self._unread[:1]))
 
     def skip(self, count: int, limit: int) -> Steps[list[bytes]]:
         """Pass up to `count` documents by their entries alone, and return their encoded `_id`s.
@@ -314,7 +319,9 @@ class IndexSource:
 
     def _bare_ids(self, ids: Sequence[bytes]) -> Steps[list[Stored]]:
         """Return a `BareId` for each of these `_id`s, or nothing if the documents must be read."""
-        if not ids or not all(map(has_exact_type, ids)) or not all(map(self._is_short, ids)):
+        if not ids or self._opened.expired is None:
+            return []
+        if not all(map(has_exact_type, ids)) or not all(map(self._is_short, ids)):
             return []
         yield from self._opened.check([self._bucket])
         collection = self._opened.collection
@@ -332,8 +339,8 @@ class IndexSource:
         return page
 
     def _new_ids(self, scan: Scan, page: ScanPage) -> list[bytes]:
-        index, test = scan.by, scan.test
-        if test is not None:
+        index, test, expired = scan.by, scan.test, self._opened.expired
+        if test is not None or expired:
             self._least_rows = min(max(2 * self._least_rows, limits.FIRST_PAGE_ROWS), limits.PAGE_ROWS)
         if not page.rows:
             return []
@@ -345,6 +352,8 @@ class IndexSource:
         if scan.replaced is not None:
             values = [scan.replaced[1] + one.removeprefix(scan.replaced[0]) for one in values]
         ids = list(filterfalse(self._seen.__contains__, dict.fromkeys(found)))
+        if expired:
+            ids = list(filterfalse(expired.__contains__, ids))
         self._seen.update(ids)
         if self._entries is not None:
             entries = list(zip(values, versions, strict=True))

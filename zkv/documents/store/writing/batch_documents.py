@@ -11,6 +11,7 @@ from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError
 from zkv.documents.meter import tick
 from zkv.documents.query import Filter
 from zkv.documents.store.capped.options import cap_of
+from zkv.documents.store.catalogue.expiry import can_expire
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Index
@@ -147,6 +148,8 @@ def _without(conditions: list[Condition], keys: set[bytes]) -> list[Condition]:
 def _search_of(state: StoreState, collection: Collection, write: PendingWrite) -> _Search | None:
     """Plan the search of a write, or return None if it needs a query of its own, which also reports what is invalid."""
     tick()
+    if can_expire(state, collection):
+        return None
     query = write.modification.query
     try:
         if write.shape is None:

@@ -22,6 +22,7 @@ from zkv.documents.errors import FAILURES, Code, DocumentError, DocumentTooLarge
 from zkv.documents.store.capped.options import Cap, cap_of, refuse_in_transaction
 from zkv.documents.store.catalogue import due_records
 from zkv.documents.store.catalogue.catalogue import check, is_current
+from zkv.documents.store.catalogue.expiry import can_expire
 from zkv.documents.store.catalogue.forms import first_marks
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.changes.transaction_steps import commit_number
@@ -45,6 +46,7 @@ from zkv.documents.store.layout.uploads import Uploads, is_large
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
 from zkv.documents.store.writing.bucket_turns import in_turn
 from zkv.documents.store.writing.capped_writes import capped_write, in_queue
+from zkv.documents.store.writing.expired_owners import read_owners
 from zkv.documents.store.writing.optional_copies import written_with_roots
 from zkv.documents.store.writing.reservation_after_conflicts import Contention
 from zkv.documents.store.writing.retries_after_drop import read_former, without_collection
@@ -106,7 +108,10 @@ class Refused(Exception):
 
     `key` is the key that had to be new but exists. It is empty if the changes are too large, or cannot share a commit
     for another reason. If there was only one change, `error` is its answer. Otherwise the caller divides the changes.
+    If expired documents are no duplicates, `taken` has those of the needed keys that live documents have.
     """
+
+    taken: set[bytes] | None = None
 
     def __init__(self, error: DocumentError, key: bytes = b"") -> None:
         super().__init__(error.what)
@@ -216,16 +221,47 @@ def commit_changes(
     """
     if not changes and not recorded:
         return
-    if changes and (cap := cap_of(collection)) is not None:
-        if state.is_in_transaction:
-            yield from confirm(collection)
-        refuse_in_transaction(state)
-        with in_queue(state, collection) as wait:
-            yield from wait
-            if not (yield from _commit_capped(state, collection, cap, changes, recorded, conditions)):
-                yield from _make_room(state, collection, cap)
-    else:
-        yield from _commit_all(state, collection, changes, recorded, conditions, in_parts=len(changes) == 1)
+    try:
+        if changes and (cap := cap_of(collection)) is not None:
+            if state.is_in_transaction:
+                yield from confirm(collection)
+            refuse_in_transaction(state)
+            with in_queue(state, collection) as wait:
+                yield from wait
+                if not (yield from _commit_capped(state, collection, cap, changes, recorded, conditions)):
+                    yield from _make_room(state, collection, cap)
+        else:
+            yield from _commit_all(state, collection, changes, recorded, conditions, in_parts=len(changes) == 1)
+    except Refused as refused:
+        if refused.error.code != Code.DuplicateKey or not can_expire(state, collection):
+            raise
+        yield from _commit_over_expired(state, collection, changes, recorded, conditions, refused)
+
+
+def _commit_over_expired(
+    state: StoreState,
+    collection: Collection,
+    changes: Sequence[Change],
+    recorded: Sequence[Recorded],
+    conditions: Sequence[AtomicOperation],
+    refused: Refused,
+) -> Steps[None]:
+    """Commit changes that have met a duplicate again, with the deletion of the expired documents in their way."""
+    owners = yield from read_owners(state, collection, changes)
+    if owners.removals and not owners.explain(refused.key):
+        if cap_of(collection) is not None:  # its evictions depend on what is left
+            yield from commit_changes(state, collection, owners.removals[:1])
+            raise Interfered
+        removals, in_parts = owners.removals, len(changes) == 1
+        try:
+            yield from _commit_all(state, collection, changes, recorded, conditions, removals, in_parts=in_parts)
+            return
+        except Refused as again:
+            refused = again
+    if len(changes) == 1 and refused.error.code == Code.DuplicateKey and not owners.explain(refused.key):
+        raise Interfered  # the duplicate has changed since the commit
+    refused.taken = owners.taken
+    raise refused
 
 
 def _commit_capped(
@@ -276,6 +312,7 @@ def _commit_all(
     changes: Sequence[Change],
     recorded: Sequence[Recorded],
     conditions: Sequence[AtomicOperation],
+    removals: Sequence[Change] = (),
     *,
     in_parts: bool,
 ) -> Steps[None]:
@@ -290,7 +327,7 @@ def _commit_all(
                 raise Refused(text_left(collection, contested[0]))
             yield from _store_mark(state, marked, marked.indexes, pages)
             raise Interfered
-        of_text = yield from text_conditions(state, collection, changes)
+        of_text = yield from text_conditions(state, collection, changes, removals)
         if isinstance(of_text, DocumentError):
             raise Refused(of_text)
         conditions = [*conditions, *of_text]
@@ -298,6 +335,8 @@ def _commit_all(
         [arrival] = changes
         changes = [departure, arrival]
         conditions = [*conditions, *(yield from listing_of(collection, Move(departure.bucket, departure.encoded_id)))]
+    if removals:
+        changes = [*removals, *changes]
     buckets = sorted({change.bucket for change in changes}) or [collection.roots.index(_prefix(recorded[0].key))]
     number = 0
     if homes := homes_of(collection, changes):
@@ -336,7 +375,7 @@ def _commit_all(
                 raise Refused(duplicate(collection, result.key, change.after.document), result.key)
     if result is CommitStatus.OUTDATED and any(map(_SEARCHES, changes)):  # the next attempt must know of any text
         yield from text_conditions(state, collection, changes, may_assume=False)
-    read = {change.key: change.before for change in changes if change.before is not None}
+    read = {change.key: change.before for change in changes[len(removals) :] if change.before is not None}
     raise Contended(read) if result is CommitStatus.CONTENDED and read and not state.is_in_transaction else Interfered
 
 
@@ -514,12 +553,11 @@ def _first_failed(operations: Sequence[AtomicOperation]) -> Steps[CheckVersion |
     In a write over several shards, the committing shard does not check its conditions once another shard has failed. So
     the failure that was reported need not be the first one.
     """
-    conditions = [
-        operation
-        for operation in operations
-        if isinstance(operation, CheckVersion | PutIf | Delete) and operation.version >= 0
-    ]
-    conditions = [one for one in conditions if kind_of(one.key) == INDEXES or holds_id(one.key)]
+    firsts: dict[bytes, CheckVersion | PutIf | Delete] = {}  # a later condition refers to the batch's own write
+    for operation in operations:
+        if isinstance(operation, CheckVersion | PutIf | Delete):
+            firsts.setdefault(operation.key, operation)
+    conditions = [one for key, one in firsts.items() if one.version >= 0 and (kind_of(key) == INDEXES or holds_id(key))]
     rows = yield from requests.read_many_rows([condition.key for condition in conditions], limits.READ_ROWS)
     return next(
         (condition for condition in conditions if (rows[condition.key] or (0, b""))[0] != condition.version), None

@@ -18,6 +18,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import FAILURES, DocumentError, after_writes
 from zkv.documents.meter import tick
 from zkv.documents.scalars.empty_timestamps import with_timestamps
+from zkv.documents.store.catalogue.expiry import Expiry, can_expire, read_expiry
 from zkv.documents.store.catalogue.forms import first_marks
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.validators import WriteCheck
@@ -188,11 +189,25 @@ class _Entry:
     - `new`: the outcomes that no earlier attempt has stored, which this commit stores.
     - `taken`: the keys that the previous attempt has found to exist.
     - `duplicates`: the keys of `taken` for which a document is refused. The commit requires that they still exist.
+
+    A document that `expiry` has is no duplicate of a later one. That one is left to the next entry, which deletes it.
     """
 
-    __slots__ = ("_claimed", "_operations", "_size", "changes", "done", "duplicates", "errors", "new", "taken")
+    __slots__ = (
+        "_claimed",
+        "_expiry",
+        "_operations",
+        "_size",
+        "changes",
+        "done",
+        "duplicates",
+        "errors",
+        "new",
+        "taken",
+    )
 
-    def __init__(self, taken: set[bytes], operations: int) -> None:
+    def __init__(self, taken: set[bytes], operations: int, expiry: Expiry | None) -> None:
+        self._expiry = expiry
         self.done = 0
         self.errors: Errors = {}
         self.new: dict[int, Outcome] = {}
@@ -223,11 +238,16 @@ class _Entry:
         keys = change.new_keys
         for key in keys:
             if key in self.taken or key in self._claimed:
+                if self._expiry is not None and self._is_claimed_by_expired(key, self._expiry):
+                    return None
                 self.duplicates += [key] if key in self.taken else []
                 return duplicate(collection, key, document.document)
         self._claimed.update(keys)
         self.changes.append(change)
         return _INSERTED
+
+    def _is_claimed_by_expired(self, key: bytes, expiry: Expiry) -> bool:
+        return any(key in one.new_keys and one.after and expiry.has(one.after.document) for one in self.changes)
 
 
 class _Batch:
@@ -266,7 +286,8 @@ class _Batch:
         if retry is not None and _layout(collection) != self._layout:
             raise _OtherBuckets
         key = retry.key(collection.roots[collection.bucket(self._first)]) if retry is not None else b""
-        entry = self._decide(collection, key)
+        expiry = (yield from read_expiry(state, collection)) if can_expire(state, collection) else None
+        entry = self._decide(collection, key, expiry)
         if entry.errors:
             yield from check_nulls(state, collection, entry.new.values())
         recorded = [Recorded(retry, key, entry.new)] if retry is not None and entry.new else []
@@ -280,7 +301,9 @@ class _Batch:
                 yield from commit_changes(state, collection, entry.changes, recorded, conditions)
             return entry
         except Refused as refused:
-            if refused.key:
+            if refused.key and refused.taken is not None:
+                self._taken = entry.taken | refused.taken
+            elif refused.key:
                 self._taken = entry.taken | {refused.key} | (yield from _existing(entry.changes))
             elif entry.done > 1:
                 self._most = entry.done // 2
@@ -290,8 +313,8 @@ class _Batch:
                 return entry
         raise Interfered
 
-    def _decide(self, collection: Collection, key: bytes) -> _Entry:
-        entry, self._taken = _Entry(self._taken, HOME_OPERATIONS if collection.placement else 0), set()
+    def _decide(self, collection: Collection, key: bytes, expiry: Expiry | None) -> _Entry:
+        entry, self._taken = _Entry(self._taken, HOME_OPERATIONS if collection.placement else 0, expiry), set()
         for document in self.pending[: self._most]:
             outcome = self._retry.outcome(key, document.place) if self._retry is not None else None
             if outcome is None:

@@ -9,6 +9,7 @@ from zkv.documents.collation.scopes import run_in
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import EVERYTHING, Filter, is_plain
+from zkv.documents.store.catalogue.expiry import Expiry, can_expire, known_expiry, read_expiry
 from zkv.documents.store.catalogue.forms import encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -33,7 +34,7 @@ Result = tuple[Answer, Change | None]
 class DocumentsById:
     """The documents of writes that name an `_id`."""
 
-    __slots__ = ("_changes", "_collection", "_has_searched", "_others", "_reader", "_state", "_stored")
+    __slots__ = ("_changes", "_collection", "_expiry", "_has_searched", "_others", "_reader", "_state", "_stored")
 
     def __init__(self, state: StoreState, collection: Collection) -> None:
         self._state = state
@@ -43,9 +44,14 @@ class DocumentsById:
         self._reader: PendingWrite | None = None  # the write that has read
         self._others: list[Stored] = []  # the documents whose `_id` is the wanted one only in that write's form
         self._has_searched = False  # for all of them
+        self._expiry: Expiry | None = None
 
     def take_cached(self, writes: Sequence[PendingWrite]) -> bool:
         """Take the documents from the cache, which can be old. Returns whether it had all of them."""
+        if can_expire(self._state, self._collection):
+            self._expiry = known_expiry(self._state, self._collection)
+            if self._expiry is None:
+                return False
         for write in writes:
             if write.target not in self._stored:
                 bucket = self._likely_bucket(write)
@@ -59,6 +65,8 @@ class DocumentsById:
 
     def read(self, write: PendingWrite) -> Steps[None]:
         """Read the document for writes that all name the same `_id` as this one."""
+        if can_expire(self._state, self._collection):
+            self._expiry = yield from read_expiry(self._state, self._collection)
         bucket = None
         if self._collection.placement:
             bucket = self._likely_bucket(write)
@@ -75,7 +83,8 @@ class DocumentsById:
         if not found and others and not at_once:
             found = yield from read_documents(opened, others)
         self._stored = {one.encoded_id: one for one in found}
-        self._reader, self._others = write, [one for one in found if one.encoded_id != write.target]
+        self._reader = write
+        self._others = [one for one in found if one.encoded_id != write.target and self._is_live(one)]
 
     @property
     def needs_plan(self) -> bool:
@@ -87,8 +96,8 @@ class DocumentsById:
         """Read the documents with any text for the `_id`, after `run` has returned None for the write that has read."""
         assert write.form is not None
         ids = [required_id(write.modification.query.filter)]
-        self._others = yield from with_text_id(write.form, self._collection, ids, self._state.run_all)
-        self._has_searched = True
+        found = yield from with_text_id(write.form, self._collection, ids, self._state.run_all)
+        self._others, self._has_searched = list(filter(self._is_live, found)), True
 
     def run(self, write: PendingWrite) -> Result | None:
         """Compute a write, or return None if it needs `search` or a later commit.
@@ -99,6 +108,10 @@ class DocumentsById:
         if last is not None and last.before is None:  # each document must have a row to write or delete
             return None
         stored = self._stored.get(write.target) if last is None else stored_after(last)
+        if self._expiry is not None and stored is not None and not self._is_live(stored):
+            if last is not None:
+                return None
+            stored = None  # the commit of an upsert deletes it
         matches = filter_beside_id(query)
         found = stored if stored is not None and (matches is EVERYTHING or is_match(stored, matches)) else None
         if found is None and query.form is not None and query.form.ids_need_plan:
@@ -119,6 +132,9 @@ class DocumentsById:
     def apply(self, change: Change) -> None:
         """Let the following writes see a change."""
         self._changes[change.encoded_id] = change
+
+    def _is_live(self, stored: Stored) -> bool:
+        return self._expiry is None or not self._expiry.has(stored.document)
 
     def _has_read_for(self, write: PendingWrite) -> bool:
         reader = self._reader
@@ -203,6 +219,8 @@ class FirstMatches:
         found = [stored for stored in self._found if stored.encoded_id != change.encoded_id]
         after = stored_after(change)
         if after is None or not is_match(after, self._matches.filter):
+            return found
+        if self._matches.expiry is not None and self._matches.expiry.has(after.document):
             return found
         if query.hint:  # only another search shows whether that index still has the document
             return []

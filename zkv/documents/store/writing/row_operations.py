@@ -22,7 +22,7 @@ from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Index
-from zkv.documents.store.layout.keys import COUNT, DESCRIPTION, UNIQUE_ENTRY, index_number_of, kind_of
+from zkv.documents.store.layout.keys import COUNT, DESCRIPTION, UNIQUE_ENTRY, index_number_of, is_locator, kind_of
 from zkv.documents.store.layout.large_values import piece_keys
 from zkv.documents.store.layout.placement import (
     bucket_of_document,
@@ -281,16 +281,16 @@ def _with_descriptions(
 def _merged_entries(changes: Sequence[Change], owners: Mapping[bytes, Row | None]) -> list[AtomicOperation]:
     """Combine the operations on index entries of several changes.
 
-    In an ordinary index, a put and a delete of the same entry cancel each other. In a unique index, all operations stay
-    in their order, because each intermediate state must be free of duplicates. There, only the deletion of an entry
-    that belongs to another document is left out.
+    In an ordinary index, a put and a delete of the same entry cancel each other. In a unique index and for locators,
+    all operations stay in their order, because each intermediate state must be free of duplicates. There, only the
+    deletion of an entry that belongs to another document is left out.
     """
     unique: list[AtomicOperation] = []
     others: dict[bytes, EntryOperation] = {}
     written: dict[bytes, bytes | None] = {}  # the owners after the operations so far
     for encoded, entry in [(change.encoded_id, entry) for change in changes for entry in change.entries]:
         key = entry.key
-        if kind_of(key) != UNIQUE_ENTRY:
+        if kind_of(key) != UNIQUE_ENTRY and not is_locator(key):
             if others.pop(key, None) is None:
                 others[key] = entry
         elif not isinstance(entry, Delete):

@@ -211,7 +211,8 @@ def _commit_group(state: StoreState, group: list[_Write]) -> Steps[None]:
         one.error = Interfered() if one.recorded else _interrupted()
     first.meter.writes_for_others = not all(one.recorded for one in others)
     try:
-        yield from commit_changes(state, first.collection, changes, recorded)
+        # Only a caller that commits alone may delete an expired duplicate, because the others can see that document.
+        yield from commit_changes(state._replace(hides_expired=False), first.collection, changes, recorded)
         for one in group:
             one.error = None
     except (Interfered, Refused, NoRoom, ChangedCollection, ZkvError) as error:

@@ -32,11 +32,19 @@ class AssumeEmpty(Request[bool]):
 
 
 def text_conditions(
-    state: StoreState, collection: Collection, changes: Sequence[Change], *, may_assume: bool = True
+    state: StoreState,
+    collection: Collection,
+    changes: Sequence[Change],
+    removals: Sequence[Change] = (),
+    *,
+    may_assume: bool = True,
 ) -> Steps[Sequence[AtomicOperation] | DocumentError]:
-    """Return the conditions for the commit of these changes, or the error for a `Refused`."""
+    """Return the conditions for the commit of these changes, or the error for a `Refused`.
+
+    The documents that the commit deletes by `removals` are no duplicates.
+    """
     searches = [search for change in changes for search in change.searches]
-    may_assume = may_assume and all(len(search.prefixes) == 1 for search in searches)
+    may_assume = may_assume and not removals and all(len(search.prefixes) == 1 for search in searches)
     if may_assume and not state.duplicates.has_any_beside(collection.prefixes[0], lambda: state.environment().now_ms):
         empty = [CheckRange(key, after_prefix(key), 0, 0) for key in dict.fromkeys(one.prefixes[0] for one in searches)]
         if not state.is_in_transaction:
@@ -46,8 +54,9 @@ def text_conditions(
     found = yield from run_searches(collection, searches, state.run_all)
     if any(page.rows for one in found for page in one.pages):
         state.duplicates.add(collection.prefixes[0], state.environment().now_ms)
+    removed = {removal.encoded_id for removal in removals}
     for one in found:
-        if one.documents:
+        if any(stored.encoded_id not in removed for stored in one.documents):
             if one.search.path != "_id":
                 return text_left(collection, one.search.path)
             change = next(change for change in changes if one.search in change.searches)

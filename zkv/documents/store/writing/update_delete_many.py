@@ -4,10 +4,12 @@ The documents of one page share commits. If another client has changed one of th
 """
 
 from collections.abc import Sequence
+from itertools import compress
 
 from zkv.documents.collation.scopes import run_in
 from zkv.documents.errors import FAILURES, DocumentError, after_writes
 from zkv.documents.meter import tick
+from zkv.documents.store.catalogue.expiry import can_expire, read_expiry
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -78,11 +80,15 @@ class _Writer:
         yield from self._matches.require_source(collection)
         some = self._pending[: self._most]
         is_old, self._is_repeated = self._is_repeated, True
+        expiry = (yield from read_expiry(self._state, collection)) if can_expire(self._state, collection) else None
+        is_old = is_old or (expiry is not None and not all(expiry.are_live(some)))  # since the query has begun
         try:
             current = (yield from self._read_again(collection, some)) if is_old else some
         except TooLarge:
             self._most = max(1, len(some) // 2)
             raise Interfered from None
+        if is_old and expiry is not None:
+            current = list(compress(current, expiry.are_live(current)))
         matched, changes, error = self._changes(collection, current)
         if error is not None and not matched:
             yield from confirm(collection)

@@ -147,7 +147,8 @@ class Billing:
 
     async def has_sessions(self) -> bool:
         """Whether the tenant has a session that the upkeep has not deleted yet."""
-        return await self._sessions.find_one() is not None
+        database = current_tenant(self.app.name, "a look at the sessions").database
+        return await self.app.client.documents(database).sessions.find_one() is not None
 
     async def _insert(self, call: Call, collection: AsyncCollection, prefix: str, number: int, mark: str) -> bool:
         key = f"{prefix}{number}"

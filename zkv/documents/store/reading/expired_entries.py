@@ -1,0 +1,47 @@
+"""Leaves the expired documents out of a read. One that needs only entries or counts finds them in the TTL indexes."""
+
+from collections.abc import Sequence
+
+from zkv.documents.store.catalogue.expiry import Expiry
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.moves import count_moves
+from zkv.documents.store.layout.pages import as_page
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
+from zkv.documents.store.sources.sources import KeyRange, Scan
+
+
+def expired_ids(
+    state: StoreState, opened: OpenCollection, expiry: Expiry, most: int | None = None
+) -> Steps[set[bytes]]:
+    """Read the encoded `_id`s of the expired documents in the buckets of a read. It may stop once it has `most`.
+
+    The caller runs this within `at_one_moment`, and checks the index row afterwards.
+    """
+    if opened.collection.placement and len(opened.buckets) > 1 and not state.is_at_one_moment:
+        yield from count_moves(opened.collection)  # so the check notices a document that both of its rounds miss
+    scans = tuple(Scan(index, (KeyRange(*expiry.entries_of(index)),)) for index in expiry.indexes)
+    sources = Plan(scans=scans).entries(OpenCollection(opened.collection, buckets=opened.buckets), state.run_all)
+    yield from state.run_all([source.count(most) for source in sources])
+    return sources[0].seen
+
+
+def leave_out_expired(state: StoreState, opened: OpenCollection, expiry: Expiry) -> Steps[None]:
+    """Set `opened.expired`. If many documents have expired, it is unknown, and the read tests its own documents."""
+    opened.expired = None
+    if expiry.has_entries:
+        found = yield from expired_ids(state, opened, expiry, limits.EXPIRED_ENTRIES)
+        opened.expired = found if len(found) < limits.EXPIRED_ENTRIES else None
+
+
+def live_documents(opened: OpenCollection, expiry: Expiry, page: Sequence[Stored]) -> Sequence[Stored]:
+    """Return a page without its expired documents, and count those in `opened`. A `BareId` has no date, so it stays."""
+    passes = expiry.are_live(page)
+    if not (expired := passes.count(False)):
+        return page
+    opened.hidden += expired
+    opened.passed += expired
+    return as_page(page).only(passes)

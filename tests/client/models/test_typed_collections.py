@@ -295,7 +295,7 @@ def test_alias_that_a_filter_cannot_reach_is_refused(db: zkv.Database, alias: st
         a: int = Field(serialization_alias=alias)
         b: int
 
-    with pytest.raises(zkv.CodecError, match=text):
+    with pytest.raises(zkv.InvalidRequest if alias == "b" else zkv.CodecError, match=text):
         db.collection("counts", Counts).find_one({"a": 0})
 
 

@@ -5,6 +5,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from zkv.client.migrations.backfills import Backfills
 from zkv.client.migrations.declarations import DeclaredCollection
 from zkv.client.migrations.forms import in_form, models_of
 from zkv.client.migrations.lost_rules import ReleaseComparison, Weakened, ended_rules
@@ -75,11 +76,14 @@ class CollectionRun:
         releases = yield from self._release_comparison(prune=prune)
         if releases.ends_languages:
             yield from self._replace_text_index(releases)
+        backfills = Backfills(self._name, self._declared.migrations, self._forms)
         read, total = 0, (yield from store.count(self._namespace))
 
         def add_page(outcomes: Sequence[Outcome]) -> None:
             nonlocal read
             for outcome in each(outcomes):
+                for finding in backfills.skipped(outcome):
+                    count_in(report.problems, finding, [shown(outcome.document["_id"])])
                 self._records.note(outcome.document)
                 for finding in releases.misread(outcome.document) if self._count(outcome) else ():
                     self._is_weakened = True

@@ -59,14 +59,14 @@ def in_form(models: Sequence[Declaration[Any]], document: Document, kept: set[st
 
 def _reads_same(model: Declaration[Any], before: Document, after: Document) -> bool:
     try:
-        return bool(model.mapping.read(before) == model.mapping.read(after))
+        return bool(model.mapping.read(before, is_wary=False) == model.mapping.read(after, is_wary=False))
     except CodecError:
         return False
 
 
 def _reads(model: Declaration[Any], document: Document) -> bool:
     try:
-        model.mapping.read(document)
+        model.mapping.read(document, is_wary=False)
     except CodecError:
         return False
     return True

@@ -120,7 +120,7 @@ class ModelForm(Generic[M]):
         Returns the same object if nothing changes. Raises CodecError if it is no valid model, or if the result would
         not be read as the same one.
         """
-        model = self.mapping.read(document)
+        model = self.mapping.read(document, is_wary=False)
         conversion = Conversion(self.mapping, set() if kept is None else kept)
         with self.mapping.refusing("a document cannot be stored in its model's form"):
             return conversion.document(document, model, self.lens(None, False).failing(document))
@@ -318,12 +318,14 @@ class ModelLens(FieldChecks):
             return False
         if self._form.reads_undeclared:
             with suppress(CodecError):
-                return field.name not in getattr(self._form.mapping.read(document), "model_fields_set", ())
+                return field.name not in getattr(
+                    self._form.mapping.read(document, is_wary=False), "model_fields_set", ()
+                )
         return True
 
     def _read(self, document: Document, fields: Sequence[Field]) -> Document | None:
         try:
-            model = self._form.mapping.read(document)
+            model = self._form.mapping.read(document, is_wary=False)
         except CodecError:
             return None
         try:

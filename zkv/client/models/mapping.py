@@ -8,10 +8,12 @@ from uuid import UUID, uuid4
 
 from bson import Binary, ObjectId
 
-from zkv.client.models.building import builder, by_either_library
+from zkv.client.models.building import builder, by_either_library, require_loadable
+from zkv.client.models.loading import Unsteady
 from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_root_model
 from zkv.client.models.undeclared import declared_fields
 from zkv.client.models.values import StoredSet, Times, Values
+from zkv.core.client.codecs.diagnosis import changed_part
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError
 from zkv.documents.meter import NotBrief
 from zkv.documents.scalars.numbers import LONG_MAX, LONG_MIN
@@ -39,7 +41,7 @@ class ModelMapping(Generic[M]):
     """
 
     def __init__(self, model: type[M], times: Times, collection: str, tag: str | None = None) -> None:
-        if not is_model(model) or is_root_model(model):
+        if not (isinstance(model, type) and is_model(model)) or is_root_model(model):
             raise InvalidRequest(
                 f"a model must be a pydantic model with fields, a dataclass or a Struct, not {model!r}"
             )
@@ -47,6 +49,7 @@ class ModelMapping(Generic[M]):
             raise InvalidRequest(f'times must be "exact", "utc" or "naive", not {times!r}')
         if tag is not None and (type(tag) is not str or tag in ("", "_id") or "." in tag or tag.startswith("$")):
             raise InvalidRequest(f"tag must be the name of a top-level field other than the id, not {tag!r}")
+        require_loadable(model)
         self.model, self.tag = model, tag
         self.times: Times = times
         self.read_times: Times = "utc" if times == "exact" else times  # a time that was read from text has any zone
@@ -168,10 +171,13 @@ class ModelMapping(Generic[M]):
             document.pop("_id", None)
         return document
 
-    def read(self, document: Document, effect: Effect = "none") -> M:
-        """Build and validate the model of a document. Raises CodecError with this `effect`."""
+    def read(self, document: Document, effect: Effect = "none", *, is_wary: bool = True) -> M:
+        """Build and validate the model of a document. Raises CodecError with this `effect`.
+
+        `is_wary`: it refuses a default that the next read would not return. Only a caller's program could rely on one.
+        """
         try:
-            return self.load(document)
+            return self.load(document, is_wary)
         except ZkvError:
             raise
         except Exception as error:
@@ -185,7 +191,8 @@ class ModelMapping(Generic[M]):
             loaded = self.values().load(stored, shape)
             if loaded is None or (isinstance(loaded, dict) and issubclass(shape.only, dict)):
                 return loaded
-            return loaded if isinstance(loaded, shape.only) else by_either_library(shape.only, loaded)
+            kind = shape.models[0] if len(shape.models) == len(shape.options) == 1 else shape.only
+            return loaded if isinstance(loaded, shape.only) else by_either_library(kind, loaded)
 
     def read_id(self, stored: Any, effect: Effect = "none") -> Any:
         """Return an `_id` as the model has it."""
@@ -248,17 +255,27 @@ class ModelMapping(Generic[M]):
             return document
         return {"_id": document.pop(self.id.stored), **document}
 
-    def load(self, document: Document) -> M:
+    def load(self, document: Document, is_wary: bool = False) -> M:
         """Do what `read` does, but raise the errors of the model's library and validators."""
         if self.kinds and document.get(self.tag or "") not in self.kinds:
             raise Refused(f"its tag `{self.tag}` is {shown(document.get(self.tag or ''))}", "use the model of its kind")
-        loaded = self._load_fields(document)  # the first call also completes a model with forward references
+        try:
+            loaded = self._loaders[is_wary](document)  # the first call also completes a model with forward references
+        except Unsteady as field:
+            if changed_part(first := self.load(document), self.load(document)):
+                advice = (
+                    "run `zkv migrate` to store one; while an old release inserts documents, give it the default None"
+                )
+                raise Refused(f"it lacks {field}, whose default is another value at each read", advice) from None
+            return first  # a validator supplies the field
         model: M = self._build(loaded)
         return model
 
     @cached_property
-    def _load_fields(self) -> Callable[[Document], Any]:
-        return self.values().loader.of_documents(self.model, "" if self.id is None else self.id.stored).load
+    def _loaders(self) -> list[Callable[[Document], Any]]:
+        """The usual loader of documents, and the wary one."""
+        loader, id_name = self.values().loader, "" if self.id is None else self.id.stored
+        return [one.of_documents(self.model, id_name).load for one in (loader, loader.wary())]
 
     @cached_property
     def _build(self) -> Callable[[Any], Any]:

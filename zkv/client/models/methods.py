@@ -248,7 +248,7 @@ class ModelMethods(Generic[M]):
         """Delete the first document that matches, in the order `sort`. Returns its model, or None."""
         plain = yield from self._plain()
         found = yield from plain.find_one_and_delete(self._filter(filter), sort=self._order(sort), collation=collation)
-        return None if found is None else self._mapping.read(found, "unknown")
+        return None if found is None else self._mapping.read(found, "unknown", is_wary=False)
 
     def delete_one(self, filter: Spec, *, collation: CollationSpec = None) -> Steps[DeleteResult]:
         """Delete the first document that matches, and return the count."""

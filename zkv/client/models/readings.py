@@ -39,7 +39,8 @@ def as_read(form: ModelForm[Any], document: Document) -> Document:
     try:
         shown = form.lens(None, True).shown(document)  # it leaves out a default that differs at each read
         fields = [one for one in form.mapping.fields if one.stored in shown]
-        return document | form.stored_fields(form.mapping.read(document), fields, document) | {"_id": document["_id"]}
+        model = form.mapping.read(document, is_wary=False)
+        return document | form.stored_fields(model, fields, document) | {"_id": document["_id"]}
     except _UNREADABLE:
         return document
 

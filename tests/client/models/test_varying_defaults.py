@@ -1,0 +1,97 @@
+"""A default that stands in for a stored value is the same at each read, and no backfill skips it silently."""
+
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Any
+from uuid import UUID, uuid4
+
+import pytest
+from pydantic import BaseModel, Field, create_model, model_validator
+
+import zkv
+from tests.client.models.memory_database import holding, migrate
+from zkv.client.documents.blocking import _run
+from zkv.client.migrations.collections import CollectionRun
+from zkv.client.migrations.declarations import DeclaredCollection
+from zkv.client.migrations.report import MigrationReport
+from zkv.documents.migrations import Migration
+
+
+class Device(BaseModel):
+    token: UUID = Field(default_factory=uuid4)
+
+
+@pytest.mark.parametrize(
+    ("kind", "default", "stored"),
+    [
+        (UUID, Field(default_factory=uuid4), {}),
+        (datetime, Field(default_factory=lambda: datetime.now(UTC)), {}),
+        (str, Field(default_factory=lambda _: uuid4().hex), {}),
+        (list[Device], ..., {"value": [{}]}),
+    ],
+)
+def test_read_is_refused_until_a_varying_default_is_stored(kind: Any, default: Any, stored: Any) -> None:
+    things = holding(create_model("Thing", value=(kind, default)), stored)
+    for read in (things.find_one, lambda: things.find().to_list(), lambda: things.find().page(5)):
+        with pytest.raises(zkv.CodecError, match=r"another value at each read.*zkv migrate"):
+            read()
+    assert things.count_documents({}) == 1
+    if kind is datetime:
+        things.update_many({"value": None}, {"$set": {"value": datetime(2026, 5, 1, tzinfo=UTC)}})
+    else:
+        migrate(things)
+    assert things.find_one() == things.find_one()
+
+
+def test_steady_or_supplied_default_needs_no_migration() -> None:
+    class Account(BaseModel):
+        roles: list[str] = Field(default_factory=lambda: ["user"])
+        token: UUID = Field(default_factory=uuid4)
+
+        @model_validator(mode="before")
+        @classmethod
+        def with_token(cls, given: Any) -> Any:
+            return {"token": UUID(int=1)} | given
+
+    assert holding(Account, {}).find_one() == Account(roles=["user"], token=UUID(int=1))
+
+
+def test_none_finds_a_missing_field_whose_factory_makes_an_empty_list() -> None:
+    @dataclass
+    class Post:
+        id: int
+        tags: list[str] = field(default_factory=list)
+
+    for indexes in ([], ["tags"]):
+        posts = holding(Post, {}, {"tags": []}, {"tags": ["a"]}, indexes=indexes)
+        assert [one.id for one in posts.find({"tags": None})] == [0]
+
+
+@dataclass
+class Ticket:
+    id: int
+    title: str
+    subject: str = "none"
+
+
+@pytest.mark.parametrize(
+    ("condition", "subjects", "skipped"),
+    [
+        (None, ["a", "none", "none", "own"], ["1"]),
+        ({"$in": [None, "none"]}, ["a", "b", "none", "own"], []),
+        ({"$exists": False}, ["a", "none", "none", "own"], []),
+    ],
+)
+def test_backfill_by_none_skips_no_default_silently(condition: Any, subjects: list[str], skipped: list[str]) -> None:
+    tickets = holding(Ticket, {"title": "a"})
+    tickets.insert_many([Ticket(1, "b"), Ticket(2, "none"), Ticket(3, "d", "own")])
+
+    def copy_title(ticket: dict[str, Any]) -> dict[str, Any]:
+        return ticket | {"subject": ticket["title"]}
+
+    backfill = Migration("copy_title", {"subject": condition, "title": {"$ne": "none"}}, copy_title)
+    declared, report = DeclaredCollection([tickets._declared], [backfill], []), MigrationReport(False)
+    run = CollectionRun(tickets._scope.client_store(), tickets._declared.namespace, declared, report)
+    _run(tickets._scope, run.documents(lambda *_: None))
+    assert [one.subject for one in tickets.find().sort("id")] == subjects
+    assert [id for one in report.problems for id in one.examples] == skipped

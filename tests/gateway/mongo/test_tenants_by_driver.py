@@ -38,6 +38,16 @@ def test_a_driver_uses_a_tenant_as_a_database():
         with pymongo.MongoClient(address) as by_address:
             portable = by_address.get_default_database()
             assert [one["number"] for one in portable.invoices.find(sort=[("number", 1)], batch_size=2)] == [7, 8, 9]
+            asked = ["dbStats", "listCollections", {"find": "invoices"}, {"explain": {"find": "invoices"}}]
+            replies = [acme.command(one) for one in (*asked, {"collStats": "invoices"}, {"listIndexes": "invoices"})]
+            for refused in (acme.watch, lambda: acme.invoices.insert_one({"_id": 1})):
+                with pytest.raises(OperationFailure) as caught:
+                    refused()
+                replies.append(caught.value.details)
+            for reply in replies:  # a user may copy the name into a connection string
+                assert portable.name in str(reply)
+                assert f"{acme.name}." not in str(reply)
+            assert len(list(acme.invoices.find(batch_size=2))) == 3
             portable.invoices.rename("renamed")
             assert portable.renamed.delete_many({"number": {"$gt": 7}}).deleted_count == 2
             portable.renamed.rename("invoices")

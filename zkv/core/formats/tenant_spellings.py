@@ -23,6 +23,12 @@ def shown_database(app: str, name: str) -> str:
     return _portable(app, name) if _ESCAPED.search(name) else tenants.database_of(app, name)
 
 
+def shown(database: str) -> str:
+    """Turn the stored name of a tenant's database into its `shown_database`. Any other text stays as it is."""
+    tenant = tenants.tenant_of(database)
+    return database if tenant is None else shown_database(*tenant)
+
+
 def stored_database(database: str) -> str:
     """Turn a portable spelling into that of `tenants.database_of`. Any other text stays as it is."""
     app, mark, escaped = database.partition(_MARK)

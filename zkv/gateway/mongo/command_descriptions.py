@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from bson import Code, DBRef, Regex
 
+from zkv.core.formats.tenant_spellings import shown
 from zkv.documents.store.layout.limits import NAMESPACE_BYTES_MAX
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call
@@ -47,7 +48,7 @@ def namespace_of(call: Call) -> str:
     name = call.command.get("collection" if call.name == "getMore" else call.name)
     is_on_data = call.declared.is_on_data or call.name == "killCursors"
     is_collection = is_on_data and type(name) is str and not call.declared.is_for_admin
-    return f"{call.database}.{name if is_collection else '$cmd'}"[:NAMESPACE_BYTES_MAX]
+    return f"{shown(call.database)}.{name if is_collection else '$cmd'}"[:NAMESPACE_BYTES_MAX]
 
 
 def _without_secrets(command: Mapping[str, Any]) -> dict[str, Any]:

@@ -12,7 +12,7 @@ from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.transactions.reads import ReadValue
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import collection_ids, tenants
-from zkv.core.formats.tenant_spellings import stored_database
+from zkv.core.formats.tenant_spellings import shown, stored_database
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.key_layout import Row
 from zkv.documents.aggregation.stage import QualifiedName
@@ -104,7 +104,8 @@ NO_TENANCY: Final = Tenancy()
 def refuse_in_tenant(database: str, what: str, advice: str) -> None:
     """Raise DocumentError if this is the database of a tenant, which cannot have `what`."""
     if tenants.tenant_of(database) is not None:
-        raise DocumentError(f"the tenant database {database} cannot have {what}; {advice}", Code.CommandNotSupported)
+        refusal = f"the tenant database {shown(database)} cannot have {what}; {advice}"
+        raise DocumentError(refusal, Code.CommandNotSupported)
 
 
 def refuse_sharding(database: str) -> None:
@@ -121,6 +122,7 @@ def joined_namespace(database: str, name: str, database_of: Callable[[str], str]
         return Namespace(database if database_of is None else database_of(name), name)
     app, named = tenants.app_of_database(database), stored_database(name.database)
     if app == database or named not in (app, database):
-        what = f"a join with {{db, coll}} is not supported from {database} into the database {name.database[:100]!r}"
+        what = f"a join with {{db, coll}} is not supported from {shown(database)}"
+        what += f" into the database {name.database[:100]!r}"
         raise DocumentError(f"{what}: only a tenant can join the collections of its app", Code.FailedToParse)
     return Namespace(named, name.collection)

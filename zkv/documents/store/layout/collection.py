@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple
 from bson.binary import UUID_SUBTYPE, Binary
 
 from zkv.core.formats import tenants
+from zkv.core.formats.tenant_spellings import shown
 from zkv.documents.collation import Collation
 from zkv.documents.collation.options import approximate_collation, stored_collation
 from zkv.documents.scalars.types import TYPE_NUMBERS
@@ -38,7 +39,9 @@ class Namespace(NamedTuple):
     collection: str
 
     def __str__(self) -> str:
-        return f"{self.database}.{self.collection}"
+        """The name for users and drivers. It is never stored, because it spells a tenant's database differently."""
+        database = self.database
+        return f"{shown(database) if '%' in database else database}.{self.collection}"
 
 
 class Index(NamedTuple):

@@ -15,6 +15,7 @@ from zkv.core.client.request import SCAN, KeyRequest
 from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Pause
 from zkv.core.formats import apps, tenants, upkeep
+from zkv.core.formats.tenant_spellings import shown
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange
 from zkv.core.shard.commands import Delete, Put, PutIf
 from zkv.core.shard.key_layout import Row
@@ -76,7 +77,7 @@ def remove(tenant: Tenant) -> Steps[str]:
             outcome = yield from requests.written(operations, in_parts=True)
         except TooLarge as error:
             what = f"the tenant {tenant.name!r} has too many collections for one commit: {error.what}"
-            advice = f"first drop some collections of the database {tenant.database}"
+            advice = f"first drop some collections of the database {shown(tenant.database)}"
             raise TooLarge(what, advice=advice, effect="none") from error
         if outcome.failed is None:
             break

@@ -35,7 +35,7 @@ class PageTokens:
     def __init__(self, namespace: Namespace, query: Query) -> None:
         self._paths = [*query.sort, TIES]
         conditions = dict(sorted(_comparable(query.filter).items()))
-        self._query = encode_key([str(namespace), conditions, query.sort, repr(query.collation)])
+        self._query = encode_key([".".join(namespace), conditions, query.sort, repr(query.collation)])
 
     def write(self, end: PageEnd) -> str:
         """Return the token for the page after this end."""

@@ -6,7 +6,7 @@ from typing import Any, Final
 import bson
 
 from zkv.core.access.rules import Right
-from zkv.core.formats.tenant_spellings import stored_database
+from zkv.core.formats.tenant_spellings import shown, stored_database
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
 from zkv.documents.store.catalogue.access_rights import ALL
@@ -146,7 +146,7 @@ async def list_collections(call: Call) -> Reply:
     listed = await _matching(call, found)
     if call.command.get("nameOnly"):
         listed = [{"name": one["name"], "type": one["type"]} for one in listed]
-    return _all_documents(f"{call.database}.$cmd.listCollections", listed)
+    return _all_documents(str(Namespace(call.database, "$cmd.listCollections")), listed)
 
 
 async def _matching(call: Call, found: list[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -232,7 +232,7 @@ def _scaled(call: Call, stats: Mapping[str, Any]) -> dict[str, Any]:
 async def database_stats(call: Call) -> Reply:
     """Number and size of the documents of the database."""
     call.authority.require(Right.READ, Namespace(call.database, ALL))  # otherwise the sums would omit collections
-    return {"db": call.database, **_scaled(call, await _database_stats(call, call.database)), "ok": 1.0}
+    return {"db": shown(call.database), **_scaled(call, await _database_stats(call, call.database)), "ok": 1.0}
 
 
 async def _estimated_size(call: Call, database: str) -> int | None:

@@ -203,7 +203,7 @@ def _moment_of(call: Call, opened: OpenCursor[Cursor]) -> AbstractAsyncContextMa
 async def get_more(call: Call) -> Reply:
     """Return the next documents of a cursor."""
     cursor_id = call.number("getMore", 0)
-    namespace = f"{call.database}.{call.text('collection')}"
+    namespace = str(Namespace(call.database, call.text("collection")))
     cursors = call.gateway.cursors
     count = call.number("batchSize", 0) or limits.NEXT_BATCH
     wait_ms = min(call.number("maxTimeMS", limits.AWAIT_MS), limits.AWAIT_MS_MAX)

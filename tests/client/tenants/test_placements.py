@@ -149,6 +149,26 @@ def test_the_old_release_serves_until_the_new_one_migrates(app, program):
         old.count_documents({})
 
 
+@pytest.mark.parametrize("is_adopted", [True, False])
+def test_a_collection_that_the_client_has_cached_is_refused_too(app, program, is_adopted):
+    new, old = program(), program()
+    new.collection("tickets", per_tenant=True)
+    fill(app, per_tenant=not is_adopted)
+    if is_adopted:
+        adopt(program())
+        new.migrate()
+    tickets, source = old.collection("tickets"), old.client.documents("billing").tickets
+    calls = [
+        lambda: tickets.find_one({"_id": 1}),
+        lambda: tickets.insert_one({}),
+        lambda: old.transact(lambda txn: tickets.within(txn).insert_one({})),
+    ]
+    for call in calls:
+        source.insert_one({})
+        with pytest.raises(zkv.InvalidRequest, match=IS_PER_TENANT):
+            call()
+
+
 def test_a_write_to_the_source_after_its_adoption_stops_the_migration(app, program):
     old, new = fill(app, per_tenant=False), program()
     new.collection("tickets", per_tenant=True)

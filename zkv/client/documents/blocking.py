@@ -82,7 +82,9 @@ def new_store() -> DocumentStore:
 
 def application_store() -> DocumentStore:
     """Create the store of `Client.documents`, which also logs slow queries."""
-    return DocumentStore(partial(environment, log_slow_query), runs_together=True)
+    store = DocumentStore(partial(environment, log_slow_query), runs_together=True)
+    store.share_with_apps()
+    return store
 
 
 class Scope(NamedTuple, Generic[A]):

@@ -82,7 +82,7 @@ class Catalogue:
 
     Invariants: the cache is a hint, and never holds the absence of a collection. Each change of a collection requires
     the versions of its index rows. A method raises AccessDeniedError if `authority` lacks the right. `clock` gives the
-    stamps for change streams. Only the handles of apps have `placements`.
+    stamps for change streams. Only the stores of Python clients have `placements`.
     """
 
     __slots__ = (
@@ -151,6 +151,8 @@ class Catalogue:
     def known(self, namespace: Namespace) -> Collection | None:
         """Return the cached collection without any request, or None if it is not cached."""
         self.authority.require(Right.READ, namespace)
+        if self.placements is not None and namespace in self.placements.distrusted:
+            return None
         known = self._collections[namespace]
         if self.tenancy.tenant is not None:
             return self.tenancy.admitted(known)
@@ -166,6 +168,8 @@ class Catalogue:
     def find_to_write(self, namespace: Namespace) -> Steps[Collection | None]:
         """Require the right to write, and return the cached or else the current collection, as `find` does."""
         self.authority.require(Right.WRITE, namespace)
+        if self.placements is not None and namespace in self.placements.distrusted:
+            return (yield from self.current(namespace))
         known = self._collections[namespace]
         if self.tenancy.tenant is not None:
             known = self.tenancy.admitted(known)

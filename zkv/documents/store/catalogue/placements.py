@@ -5,10 +5,12 @@ because nobody can ask all tenants. That row lies beside the shared name row, so
 the two is created only while the other one is absent. Drivers, restores and older programs write no record, so a name
 without either row is looked for among the first tenants of each partition.
 
-Only the handles of apps follow these rules, and only when they read a name row or create one.
+Only the handles of apps follow these rules, and only when they read a name row or create one. The other handles of
+their client fill the same cache, so they note which of its collections an app would refuse.
 """
 
-from collections.abc import Callable, Mapping
+import re
+from collections.abc import Callable, Container, Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
@@ -108,45 +110,58 @@ def is_shared(namespace: Namespace) -> InvalidRequest:
 
 
 class KnownPlacements:
-    """When a client has last found a name to be per tenant, and has last sampled the names in the tenants of an app."""
+    """When a client has last found a name to be per tenant, and has last sampled the names in the tenants of an app.
 
-    __slots__ = ("per_tenant_ms", "samples")
+    `misplaced` has the shared collections whose names belonged to the tenants at their last read.
+    """
+
+    __slots__ = ("misplaced", "per_tenant_ms", "samples")
 
     def __init__(self) -> None:
+        self.misplaced: set[Namespace] = set()
         self.per_tenant_ms: dict[Namespace, int] = {}
         self.samples: dict[str, tuple[int, frozenset[str]]] = {}
 
 
 class Placements(NamedTuple):
-    """The checks of one store. In a transaction, `outside` runs steps that are no part of it."""
+    """The checks of one store. In a transaction, `outside` runs steps that are no part of it.
+
+    The store takes none of the `distrusted` collections from its cache. Unless it `refuses`, it only notes them.
+    """
 
     known: KnownPlacements
     environment: Callable[[], Environment]
+    refuses: bool
+    distrusted: Container[Namespace] = ()
     outside: Callable[[Steps[Any]], Steps[Any]] | None = None
 
     def read(self, namespace: Namespace, tenancy: Tenancy) -> Steps[Collection | None]:
         """Read a collection as `read_collection` does. Raises InvalidRequest if its name has the other placement."""
         app = tenants.app_of_database(namespace.database)
-        if is_temporary(namespace):
+        if is_temporary(namespace) or not (self.refuses or re.fullmatch(apps.NAME_PATTERN, namespace.database)):
             return (yield from read_collection(namespace, tenancy))
         if app != namespace.database:
             found = yield from read_collection(namespace, tenancy)
             yield from self._require_per_tenant(Namespace(app, namespace.collection), is_used=found is not None)
             return found
         key, has_tenants = record_key(*namespace), upkeep.app_key(app)
-        rows: dict[bytes, Row | None] = dict.fromkeys([key] if self.outside else [key, has_tenants])
+        rows: dict[bytes, Row | None] = dict.fromkeys([key] if self.outside or not self.refuses else [key, has_tenants])
         found = yield from read_collection(namespace, tenancy, rows)
         record = rows[key]
         if record is not None and (found is None or record.value == PER_TENANT):
-            raise is_per_tenant(namespace)
-        if found is None:
+            self.known.misplaced.add(namespace)
+            if self.refuses:
+                raise is_per_tenant(namespace)
+        else:
+            self.known.misplaced.discard(namespace)
+        if found is None and self.refuses:
             yield from self._outside(self._require_none_in_tenants(namespace, rows))
         return found
 
     def before_creation(self, namespace: Namespace) -> Steps[list[CheckVersion]]:
         """Return the conditions of the commit that creates a collection. Raises InvalidRequest."""
         app = tenants.app_of_database(namespace.database)
-        if is_temporary(namespace):
+        if is_temporary(namespace) or not self.refuses:
             return []
         if app != namespace.database:
             yield from self._require_per_tenant(Namespace(app, namespace.collection), creates=True)

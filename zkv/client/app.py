@@ -1,6 +1,7 @@
 """The app of a blocking program. `zkv.core.formats.apps` describes its keys."""
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
@@ -8,7 +9,7 @@ from zkv.client import runners
 from zkv.client.app_connections import AppConnection
 from zkv.client.arguments import Given, KeyFile
 from zkv.client.client import Client
-from zkv.client.lazy import AsyncLazyClient, LazyClient, connecting_like
+from zkv.client.lazy import AsyncLazyClient, LazyClient, addresses_of, connecting_like
 from zkv.client.memoize.memoized import Memoized, needs_options, result_codec
 from zkv.client.memoize.per_tenant import PerTenantMemoized
 from zkv.client.migrations.declarations import Declarations
@@ -136,7 +137,7 @@ class App:
         This sends no request. The first use of such a part raises NoSuchTenant if the tenant does not exist.
         With None, the block has no tenant, and hides that of the code around it. A task that outlives it has none.
         """
-        return TenantBlock(self._name, name)
+        return TenantBlock(self._name, name, partial(addresses_of, self.client))
 
     def current_tenant(self) -> str | None:
         """Return the name of the running code's tenant, or else None. This sends no request and never raises."""

@@ -1,6 +1,7 @@
 """The app of an asyncio program."""
 
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, Self, TypeVar, Unpack, overload
 
@@ -9,7 +10,7 @@ from zkv.client.aio import AsyncClient
 from zkv.client.app import START_WAIT_S, App
 from zkv.client.app_connections import AsyncAppConnection
 from zkv.client.arguments import Given, KeyFile
-from zkv.client.lazy import AsyncLazyClient, LazyClient, connecting_like
+from zkv.client.lazy import AsyncLazyClient, LazyClient, addresses_of, connecting_like
 from zkv.client.memoize.memoized import AsyncMemoized, needs_options, result_codec
 from zkv.client.memoize.per_tenant import AsyncPerTenantMemoized
 from zkv.client.migrations.declarations import Declarations
@@ -108,7 +109,7 @@ class AsyncApp:
         return AsyncTenants(self._name, self._connection)
 
     def tenant(self, name: "TenantName | None") -> TenantBlock:
-        return TenantBlock(self._name, name)
+        return TenantBlock(self._name, name, partial(addresses_of, self.client))
 
     def current_tenant(self) -> str | None:
         tenant = tenant_if_set(self._name)

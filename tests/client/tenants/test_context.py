@@ -309,3 +309,22 @@ def test_callers_have_the_same_variables_only_in_one_tenant():
         assert not have_same_variables(ended, copy_context())
     assert have_same_variables(variables("a"), variables("a"))
     assert not have_same_variables(variables("a"), variables("b"))
+
+
+def test_an_app_of_another_cluster_cannot_replace_the_tenant():
+    source, target = zkv.App("billing", "127.0.0.1:1"), zkv.App("billing", "127.0.0.1:2")
+
+    def read():
+        with source.tenant("acme"):
+            yield source.current_tenant()
+
+    with source.tenant("acme"):
+        with pytest.raises(zkv.InvalidRequest, match="different addresses"), target.tenant("demo"):
+            pass
+        with target.tenant("acme"):
+            assert source.current_tenant() == target.current_tenant() == "acme"
+        with source.aio.tenant("demo"):
+            assert source.current_tenant() == "demo"
+    for name in read():
+        with target.tenant("demo"):
+            assert (name, target.current_tenant()) == ("acme", "demo")

@@ -31,6 +31,7 @@ if TYPE_CHECKING:  # bson is loaded at the first use
 
 F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 TenantName: TypeAlias = "str | int | UUID | ObjectId"
+Addresses: TypeAlias = Callable[[], Sequence[str]]
 ENTRIES: Final = ContextVar[tuple["_Entry", ...]]("zkv.tenants", default=())  # the innermost is the last
 _probe: Final = ContextVar[object]("zkv.tenants.probe")
 _of_generators: Final[dict[FrameType, tuple["_Entry", ...]]] = {}  # their open blocks
@@ -133,11 +134,15 @@ class _Entry:
 
     If the block is in a generator, `generator` is that frame, and each of its yields suspends the block. `inside` has
     the blocks of the generators that were running when this block began. This block takes precedence over them.
+    `addresses` tells the cluster of the app that has made the block.
     """
 
-    __slots__ = ("_token", "app", "generator", "has_ended", "inside", "process", "tenant")
+    __slots__ = ("_token", "addresses", "app", "generator", "has_ended", "inside", "process", "tenant")
 
-    def __init__(self, app: str, tenant: Tenant | None, generator: FrameType | None) -> None:
+    def __init__(
+        self, app: str, tenant: Tenant | None, generator: FrameType | None, addresses: Addresses | None = None
+    ) -> None:
+        self.addresses = addresses
         self.app = app
         self.tenant = tenant
         self.generator = generator
@@ -206,7 +211,8 @@ class Using:
     Threads and tasks can be inside one block at once, and blocks can end in any order.
     """
 
-    def __init__(self, app: str, tenant: Tenant | None) -> None:
+    def __init__(self, app: str, tenant: Tenant | None, addresses: Addresses | None = None) -> None:
+        self._addresses = addresses
         self._app = app
         self._tenant = tenant
         self._open: dict[_Entry, None] = {}
@@ -219,7 +225,9 @@ class Using:
         if is_for_thread_pool(caller):
             what = "`with app.tenant(...)` would not cover the code after it, because a thread of a pool enters it"
             raise InvalidRequest(what, advice="with FastAPI, use a middleware or an `async def` dependency")
-        entry = _Entry(self._app, self._tenant_for_entry(), owning_generator(caller))
+        entry = _Entry(self._app, self._tenant_for_entry(), owning_generator(caller), self._addresses)
+        if ENTRIES.get() or entry.inside:
+            _require_one_cluster(entry)
         self._open[entry] = None
         if entry.generator is not None:
             _of_generators[entry.generator] = (*_of_generators.get(entry.generator, ()), entry)
@@ -247,6 +255,18 @@ class Using:
             others = tuple(one for one in _of_generators.pop(entry.generator, ()) if one is not entry)
             if others:
                 _of_generators[entry.generator] = others
+
+
+def _require_one_cluster(entry: _Entry) -> None:
+    """Parts find their block by the app's name. So the inner tenant would also replace that of the other cluster."""
+    if entry.tenant is None or entry.addresses is None:
+        return
+    for outer in (*[one for one in ENTRIES.get() if one.generator is None], *entry.inside):
+        if outer.app != entry.app or outer.has_ended or _database(outer) in (None, entry.tenant.database):
+            continue
+        if outer.addresses is not None and set(outer.addresses()).isdisjoint(entry.addresses()):
+            what = f"two apps named {entry.app} have different addresses, and the inner block would cover both"
+            raise InvalidRequest(what, advice="read in one block, and open the other one after it has ended")
 
 
 def _remaining() -> tuple[_Entry, ...]:
@@ -291,8 +311,8 @@ class Resumed:
 class TenantBlock(Using):
     """A block whose code runs in one tenant, or in none. `App.tenant` returns it. It can be used many times."""
 
-    def __init__(self, app: str, name: "TenantName | None") -> None:
-        super().__init__(app, None)
+    def __init__(self, app: str, name: "TenantName | None", addresses: Addresses | None = None) -> None:
+        super().__init__(app, None, addresses)
         self._name = None if name is None else name_text(name)
 
     def _tenant_for_entry(self) -> Tenant | None:

@@ -98,28 +98,38 @@ async def transact(
     ask: AsyncAsk, function: Callable[[AsyncTransaction], Awaitable[T]], timeout_s: Duration, hot: HotRows | None = None
 ) -> T:
     """Await the function with a new transaction and commit it. After a Conflict, repeat both until `timeout_s`."""
-    attempts = attempts_of(function, timeout_s)
-    last: TransactionBuffer | None = None
     run = FunctionRun(None, ask)
     try:
-        for pause_s in attempts.pauses():
-            await asyncio.sleep(pause_s)
-            transaction, reservation = AsyncTransaction(ask, timeout_s=attempts.left_s), attempts.reservation()
-            buffer = transaction._buffer
-            buffer.gives_way = True
-            buffer.may_assume = last is None
-            if last is None and hot is not None and hot.by_kind:
-                reads = hot.of(kind_of_function(function), machine.monotonic_s())
-                reservation = reserved_attempt.begin_first(buffer, reads, attempts)
-            with attempts.repeating(buffer.is_conflict):
-                if reservation is not None:
-                    return await _reserving(transaction, function, last, reservation, attempts, hot=hot, run=run)
-                async with transaction:
-                    return await _call(function, transaction, run)
-            attempts.owes_attempt = buffer.has_assumed or (last is None and reservation is not None)
-            last = buffer
+        return await _repeat(ask, function, timeout_s, hot, run)
     finally:
         run.end()  # a task that the function has started often first runs during the commit
+
+
+async def _repeat(
+    ask: AsyncAsk,
+    function: Callable[[AsyncTransaction], Awaitable[T]],
+    timeout_s: Duration,
+    hot: HotRows | None,
+    run: FunctionRun,
+) -> T:
+    attempts = attempts_of(function, timeout_s)
+    last: TransactionBuffer | None = None
+    for pause_s in attempts.pauses():
+        await asyncio.sleep(pause_s)
+        transaction, reservation = AsyncTransaction(ask, timeout_s=attempts.left_s), attempts.reservation()
+        buffer = transaction._buffer
+        buffer.gives_way = True
+        buffer.may_assume = last is None
+        if last is None and hot is not None and hot.by_kind:
+            reads = hot.of(kind_of_function(function), machine.monotonic_s())
+            reservation = reserved_attempt.begin_first(buffer, reads, attempts)
+        with attempts.repeating(buffer.is_conflict):
+            if reservation is not None:
+                return await _reserving(transaction, function, last, reservation, attempts, hot=hot, run=run)
+            async with transaction:
+                return await _call(function, transaction, run)
+        attempts.owes_attempt = buffer.has_assumed or (last is None and reservation is not None)
+        last = buffer
     raise attempts.conflict
 
 

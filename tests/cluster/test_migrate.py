@@ -400,12 +400,15 @@ def test_uuid_meets_its_text_in_any_shard(release: NewRelease, sharding: Any) ->
     def insert(thing: Any) -> None:
         app.transact(lambda txn: things.within(txn).insert_one(thing))
 
+    with pytest.raises(zkv.DocumentError, match="zkv migrate"):
+        insert(model(id=uuid4(), key=uuid4()))
+    app.migrate(old_release_stopped=True)
     for write in (insert, things.insert_one):
         write(model(id=uuid4(), key=uuid4()))
         for thing in (model(id=taken, key=uuid4()), model(id=uuid4(), key=taken)):
             with pytest.raises(zkv.DocumentError, match="E11000"):
                 write(thing)
-    assert things.replace_one({"id": taken}, model(id=taken, key=taken)).modified_count == 1
+    assert things.replace_one({"id": taken}, model(id=taken, key=taken)).matched_count == 1
     assert app.migrate().passed
 
 

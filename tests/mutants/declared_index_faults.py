@@ -33,7 +33,7 @@ FAULTS = (
         "records of declared indexes ignored",
         "an older process builds a dropped index again",
         "declarations",
-        "known.recorded.update(values.keys() - known.dropped)",
+        "known.retired[key] = collection.versions",
         "pass",
         "tests/client/models/test_declared_indexes.py::test_a_paused_process_does_not_undo_a_migration",
     ),

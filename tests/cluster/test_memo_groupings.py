@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 import zkv
+from zkv.core.formats import apps
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
@@ -36,6 +37,26 @@ def listing(owner: Any, runs: Iterator[int], **options: Any) -> Any:
     return owner.memoize(ttl_s=600, name="listing", lease_s=600, wait_s=5, **options)(lambda seller, page: next(runs))
 
 
+@pytest.mark.parametrize("per_tenant", [False, True])
+@pytest.mark.parametrize("group", [None, True, "page"])
+def test_migration_lets_a_group_reach_the_other_release(
+    client: zkv.Client, name: str, group: Any, per_tenant: bool
+) -> None:
+    runs, old_app, new_app = count(1), client.app(name), client.app(name)
+    old = listing(old_app, runs, group=group, per_tenant=per_tenant)
+    new = listing(new_app, runs, group="seller", per_tenant=per_tenant)
+    old_app.tenants.create("one")
+    with old_app.tenant("one"):
+        assert old("acme", 1) == 1
+    new_app.migrate()
+    with old_app.tenant("one"):
+        assert [old("acme", 1), old("acme", 1), old("globex", 1)] == [2, 2, 3]
+        new.invalidate_group("acme")
+        assert [old("acme", 1), old("globex", 1)] == [4, 3]
+        new.invalidate_all()
+        assert [new("acme", 1), old("acme", 1), old("globex", 1)] == [5, 5, 6]
+
+
 def test_first_miss_records_the_group(node: Cluster, client: zkv.Client, name: str) -> None:
     async def compute(seller: str, page: int) -> int:
         return next(runs)
@@ -60,3 +81,16 @@ def test_release_without_the_parameter_follows_the_group_of_all(client: zkv.Clie
     assert [new("acme", 1), old(1), old(1)] == [1, 2, 2]
     new.invalidate_all()
     assert old(1) == 3
+
+
+@pytest.mark.parametrize(("group", "left"), [(None, []), ("page", [b",page"])])
+def test_only_pruning_forgets_a_group(client: zkv.Client, name: str, group: Any, left: list[bytes]) -> None:
+    def rows() -> list[bytes]:
+        return [value for _, value in client.scan(prefix=apps.results_prefix(name), table=apps.TABLE)]
+
+    listing(client.app(name), count(), group="seller")("acme", 1)
+    listing(app := client.app(name), count(), group=group)
+    app.migrate()
+    assert rows() == [b",page,seller" if group else b",seller"]
+    app.migrate(prune=True)
+    assert rows() == left

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zkv.client.tasks.definitions import is_defined_again
 from zkv.client.tenants.context import is_per_tenant
+from zkv.core.apps.memoize.groupings import Grouping, Groupings
 from zkv.errors import InvalidRequest
 
 if TYPE_CHECKING:  # bson is loaded at the first use
@@ -67,6 +68,7 @@ class Declarations:
         self._indexes_of_dicts: dict[tuple[str, str], DeclaredIndexes] = {}  # by that name, and their description
         self._migrations: list[_Registered] = []
         self.per_tenant: dict[str, bool] = {}  # for each collection that has had a handle, by its name
+        self.groupings: dict[bytes, Grouping] = {}  # of the cached functions with groups, by the keys of their rows
         self._old_release_stopped = False
 
     def require_placement(self, name: str, per_tenant: object) -> None:
@@ -88,6 +90,11 @@ class Declarations:
         add = partial(self._add_migration, handle.name, model, handle._scope.types)
         handle._scope = handle._scope._replace(add_migration=add)
 
+    def add_groupings(self, of_function: Groupings) -> None:
+        """Register the option `group` of a cached function."""
+        if of_function.declared:
+            self.groupings[of_function.key] = of_function.declared
+
     def include(self, other: "Declarations") -> None:
         """Add what another object of the same app has declared."""
         for name, per_tenant in other.per_tenant.items():
@@ -96,6 +103,7 @@ class Declarations:
         self._indexes_of_dicts.update(other._indexes_of_dicts)
         self._models.update(other._models)
         self._migrations += other._migrations
+        self.groupings.update(other.groupings)
 
     def for_run(self, *, old_release_stopped: bool) -> "Declarations":
         """Return a copy for one run of a migration, whose caller knows whether another release still writes."""

@@ -13,6 +13,7 @@ from zkv.client.tasks.definitions import AppTasks
 from zkv.client.tenants.context import TenantName, name_text
 from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.core.apps.memoize.deletion import drop_results_of_app
+from zkv.core.apps.memoize.groupings import record_groupings
 from zkv.core.client.steps import Steps
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.collection import Namespace
@@ -37,10 +38,12 @@ def migrate(
     for name in (yield from placements.misplaced(declared.per_tenant)):
         collections.pop(name, None)
     of_tenants = TenantsRun(store, app, collections, report, progress, prune=prune)
+    if not check:  # before any results are dropped, so that those which replace them have the groups
+        yield from record_groupings(declared.groupings, replaces=prune and tenant is None)
     if tenant is None:
         shared = {name: one for name, one in collections.items() if not one.per_tenant}
         runs = [CollectionRun(store, Namespace(app, name), one, report) for name, one in shared.items()]
-        yield from inside(app, None, _migrate_shared(app, runs, progress, check=check, prune=prune))
+        yield from inside(app, None, _migrate_shared(app, runs, declared, progress, check=check, prune=prune))
         yield from of_tenants.migrate_all()
     else:
         yield from of_tenants.migrate_one(name_text(tenant))
@@ -52,12 +55,12 @@ def migrate(
 
 
 def _migrate_shared(
-    app: str, runs: list[CollectionRun], progress: Progress, *, check: bool, prune: bool
+    app: str, runs: list[CollectionRun], declared: Declarations, progress: Progress, *, check: bool, prune: bool
 ) -> Steps[None]:
     for collection in runs:
         yield from collection.documents(progress, prune=prune)
     if not check:
         # Also if no document has changed: an earlier run may have been killed after its last one.
-        yield from drop_results_of_app(app)
+        yield from drop_results_of_app(app, declared.groupings if prune else None)
     for collection in runs:
         yield from collection.indexes(prune=prune)

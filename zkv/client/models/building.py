@@ -63,8 +63,7 @@ def _pydantic_builder(kind: Any) -> Callable[[Any], Any]:
     return partial(_validated, adapter.validator, True if by_name else None)
 
 
-@lru_cache(256)
-def require_loadable(model: Any) -> None:
+def _require_loadable(model: Any) -> None:
     """Raise InvalidRequest if a read could differ from the library's own. A forward reference waits for its use."""
     try:
         for part in filter(is_pydantic, reachable(model, declared_parts)):
@@ -93,4 +92,5 @@ def by_either_library(kind: Any, plain: Any) -> Any:
     return by_pydantic(kind, plain)
 
 
+require_loadable: Final[Callable[[Any], None]] = lru_cache(256)(_require_loadable)
 _validator: Final[Callable[[Any], Check | None]] = lru_cache(256)(validator_of)

@@ -56,13 +56,13 @@ def readings(value: Any, shape: Shape, place: str, *, is_bound: bool = False) ->
         return [value]
     found: list[Any] = []
     refusal = None
-    for outer in (shape, shape.items) if shape.items.options and not shape.allows(object) else (shape,):
-        for variant in map(Shape, outer.annotations) if outer.annotations[1:] else (outer,):
-            try:
-                for one in _typed(value, variant, place, is_bound):
-                    found += [] if (type(one), one) in zip(map(type, found), found, strict=True) else [one]
-            except Refused as error:
-                refusal = refusal or error
+    outer = (shape, shape.items) if shape.items.options and not shape.allows(object) else (shape,)
+    for variant in [part for one in outer for part in (map(Shape, one.annotations) if one.annotations[1:] else [one])]:
+        try:
+            typed = _typed(value, variant, place, is_bound)
+            found += [one for one in typed if (type(one), one) not in zip(map(type, found), found, strict=True)]
+        except Refused as error:
+            refusal = refusal or error
     if not found:
         shapes = (shape, shape.items)
         kinds = [kind.__name__ if kind is not Literal else repr(of) for one in shapes for kind, of in one.options]
@@ -123,12 +123,12 @@ def _takes(kind: type, value: Any) -> bool:
     return not (is_model(kind) or is_array(kind) or issubclass(kind, Mapping | type(None)))
 
 
-def _from_text(text: str, kind: type, place: str, is_bound: bool) -> Any:
+def _from_text(text: str, kind: Any, place: str, is_bound: bool) -> Any:
     """Raises ValueError unless the text stands for a value of this class."""
     if kind in (bool, timedelta):
         return msgspec.convert(text, kind, strict=False)
     if issubclass(kind, (time, *STORED_AS_TEXT)):  # a bound such as "/home/" need not be a value of the class
-        return text if is_bound else getattr(kind, "fromisoformat", kind)(text)
+        return text if is_bound else time.fromisoformat(text) if issubclass(kind, time) else kind(text)
     if issubclass(kind, int | float):
         return int(text) if issubclass(kind, int) else float(text)
     if (value := parsed(text, Shape(kind), place, respells=False)) is text:

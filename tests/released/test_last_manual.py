@@ -32,6 +32,7 @@ class Break(NamedTuple):
 
 BREAKS = [
     Break("models.md", "as_stored=True", changelog="as_stored"),
+    Break("models.md", "class Admin(User)", changelog='tag="role"'),
     Break(
         "jobs.md",
         "@clinic.task\ndef remind",

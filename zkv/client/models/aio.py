@@ -169,7 +169,7 @@ class AsyncCollectionOpener(AsyncCollection):
 
     @overload
     def __call__(
-        self, name: str, model: None = None, *, indexes: Indexes = (), times: Times = "exact"
+        self, name: str, model: None = None, *, indexes: Indexes = (), times: Times = "exact", tag: str | None = None
     ) -> AsyncCollection: ...
     @overload
     def __call__(

@@ -161,7 +161,7 @@ class CollectionOpener(Collection):
 
     @overload
     def __call__(
-        self, name: str, model: None = None, *, indexes: Indexes = (), times: Times = "exact"
+        self, name: str, model: None = None, *, indexes: Indexes = (), times: Times = "exact", tag: str | None = None
     ) -> Collection: ...
     @overload
     def __call__(

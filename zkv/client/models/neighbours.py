@@ -44,9 +44,5 @@ def _is_usable(model: ModelRecords) -> bool:
 
 
 def _literals(model: ModelRecords) -> dict[str, Any]:
-    fixed = [
-        one
-        for one in model.mapping.fields
-        if one.shape.allows(Literal) and len(one.shape.choices) == len(one.shape.options) == 1
-    ]
-    return {one.stored: one.shape.choices[0] for one in fixed}
+    shapes = {one.stored: one.shape for one in model.mapping.fields if len(one.shape.choices) == 1}
+    return {name: one.choices[0] for name, one in shapes.items() if [kind for kind, _ in one.options] == [Literal]}

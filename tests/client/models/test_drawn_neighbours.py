@@ -11,6 +11,7 @@ import zkv
 from tests.client.models.memory_database import database
 from tests.documents.store.shop import Shop
 
+REFUSED = object()
 PARTS = [create_model("Part", x=int), create_model("Part", x=int, y=(int, 1))]
 
 
@@ -63,6 +64,13 @@ def drawn_call(draw: random.Random, own: Drawn) -> Any:
     )
 
 
+def outcome(call: Any, things: Any) -> Any:
+    try:
+        return call(things)
+    except zkv.ZkvError:
+        return REFUSED
+
+
 def paths(document: dict[str, Any]) -> set[str]:
     return {*document, *(f"part.{name}" for name in document.get("part") or ())}
 
@@ -72,7 +80,7 @@ def test_no_result_depends_on_other_declared_models_and_no_field_is_lost(seed: i
     draw, shops = random.Random(seed), [Shop(), Shop()]
     own, other = (drawn_model(draw, name, "kind" if seed % 2 else None) for name in ("Own", "Other"))
     writers = [[one.opened(database(shop)) for shop in shops] for one in (own, other)]
-    for id in range(6):
+    for id in range(6):  # each model writes through a client of its own
         at = draw.randrange(2)
         instance = (own, other)[at].instance(draw, id)
         for writer in writers[at]:
@@ -83,13 +91,12 @@ def test_no_result_depends_on_other_declared_models_and_no_field_is_lost(seed: i
     beside = own.opened(base)
     for _ in range(12):
         call, before = drawn_call(draw, own), {one["_id"]: paths(one) for one in alone.raw.find()}
-        results = []
-        for things in (beside, alone):
-            try:
-                results.append(call(things))
-            except zkv.ZkvError as error:
-                results.append(type(error))
-        if results[0] is not zkv.InvalidRequest:
-            assert results[0] == results[1]
-            assert beside.raw.find().to_list() == alone.raw.find().to_list()
+        result, of_alone = outcome(call, beside), outcome(call, alone)
+        if result is REFUSED:  # the next call begins with equal collections again
+            beside.raw.delete_many({})
+            for one in alone.raw.find():
+                beside.raw.insert_one(one)
+        else:
+            assert result == of_alone
+            assert beside.raw.find(sort="_id").to_list() == alone.raw.find(sort="_id").to_list()
         assert all(paths(one) >= before.get(one["_id"], set()) for one in alone.raw.find())

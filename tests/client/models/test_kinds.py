@@ -126,15 +126,18 @@ def test_only_raw_changes_a_kind() -> None:
     for change in ({"$set": {"role": "visitor"}}, {"$unset": {"role": 1}}):
         with pytest.raises(zkv.DocumentError, match=r"would change the tag `role`.*`raw`"):
             guests.update_one({}, change)
-    with pytest.raises(zkv.DocumentError, match="would change the tag"):
+    with pytest.raises(zkv.DocumentError, match="it has `role`"):
         database(shop).collection("people", Open, tag="role").replace_one({"id": 2}, Open(id=2))
     guests.raw.update_one({"_id": 1}, {"$set": {"role": "visitor"}})
     assert [one.role for one in guests.find()] == ["visitor", "guest"]
 
 
-def test_base_model_reads_all_kinds_and_keeps_their_fields() -> None:
+def test_base_model_reads_and_updates_all_kinds_but_replaces_only_its_own() -> None:
     _, users = people(User)
-    users.replace_one({"id": 3}, User(id=3, name="Bo"))
+    with pytest.raises(zkv.DocumentError, match=r"has `role`.*`update_one`.*`raw`"):
+        users.replace_one({"id": 3}, User(id=3, name="Ann"))
+    users.replace_one({"id": 1}, User(id=1, name="Bo"))
+    users.update_one({"id": 3}, {"$set": {"name": "Bo"}})
     assert users.distinct("id") == [1, 2, 3]
     assert users.raw.find_one({"_id": 3}) == {"_id": 3, "name": "Bo", "role": "admin", "level": 1}
 
@@ -262,7 +265,9 @@ def test_smaller_models_keep_the_other_fields_in_any_order_of_declaration(order:
     models, base = [create_model(f"Model{at}", id=int, **one) for at, one in enumerate(fields)], database(Shop())
     handles = {at: base.collection("accounts", models[at]) for at in order}
     handles[0].insert_one(models[0](id=1, name="Ada", password="x7", cents=5))
-    handles[1].replace_one({"id": 1}, models[1](id=1, name="Ada L."))
+    with pytest.raises(zkv.DocumentError, match=r"`update_one`.*`raw`"):
+        handles[1].replace_one({"id": 1}, models[1](id=1, name="Ada L."))
+    handles[1].update_one({"id": 1}, {"$set": {"name": "Ada L."}})
     assert base.accounts.find_one() == {"_id": 1, "name": "Ada L.", "password": "x7", "cents": 5}
 
 

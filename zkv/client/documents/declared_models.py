@@ -6,28 +6,25 @@ They serve only migrations, and the refusal of models that do not fit together. 
 import re
 import sys
 from collections.abc import Hashable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkv.core.formats import tenants
-
-if TYPE_CHECKING:  # bson is loaded at the first use
-    from zkv.client.models.methods import Declaration
 
 _NAMESAKES_MAX: Final = 8  # a function can make another class of one name for each request; the latest ones count
 
 
 class CollectionModels:
-    """The declarations of one collection. One stays after its handle is gone, and a repeated one counts once.
+    """Each `Declaration` of one collection. One stays after its handle is gone, and a repeated one counts once.
 
     `models` is another object after each change of the models, so that its users can cache what follows from it.
     """
 
     def __init__(self) -> None:
-        self._declared: dict[tuple[Any, Hashable], Declaration[Any]] = {}
-        self.models: tuple[Declaration[Any], ...] = ()
+        self._declared: dict[tuple[Any, Hashable], Any] = {}
+        self.models: tuple[Any, ...] = ()
         self.checked: object = None  # the last `models` that fit together
 
-    def add(self, new: "Declaration[Any]", options: Hashable) -> None:
+    def add(self, new: Any, options: Hashable) -> None:
         """Register a declaration. It replaces those of a class that was defined again, or that had another tag."""
         model, tag = new.mapping.model, new.mapping.tag
         if self._declared.pop((model, options), None) is not None:
@@ -43,7 +40,7 @@ class CollectionModels:
         self._declared[model, options] = new
         self.models = tuple({one.mapping.model: one for one in self.declarations()}.values())
 
-    def declarations(self) -> "list[Declaration[Any]]":
+    def declarations(self) -> list[Any]:
         """List all declarations, the latest one last."""
         return list(self._declared.values())
 

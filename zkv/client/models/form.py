@@ -65,10 +65,10 @@ def _of_model(compute: "Callable[[ModelForm[Any]], T]") -> "cached_property[T]":
 
 
 class ModelForm(Generic[M]):
-    """The `Form` of a model."""
+    """The `Form` of a model. It replaces no document that has one of the `foreign_names`."""
 
-    def __init__(self, mapping: ModelMapping[M]) -> None:
-        self.mapping = mapping
+    def __init__(self, mapping: ModelMapping[M], foreign_names: Callable[[], set[str]] = set) -> None:
+        self.mapping, self.foreign_names = mapping, foreign_names
         self._original: ModelForm[M] | None = None
         self._is_steady: dict[object, bool] = {}  # by default factory
         self.deviations: Callable[[str], Sequence[Deviation]] = lru_cache(_CACHED)(partial(deviations, mapping))
@@ -409,6 +409,8 @@ class _FormUpdate(NamedTuple):
             if self._is_usual(document):
                 return self.usual.apply(document, environment, position=position)
             shown = self.lens.shown_to_write(document)
+            if self.is_replacement and (names := sorted(self.form.foreign_names().intersection(document))):
+                raise Refused(f"it is no {mapping.model.__name__}, because it has `{names[0]}`", OTHER_KIND)
             for path in stored_paths(self.spec, self.array_filters):
                 shown = with_stored(mapping.values(of_read=True), document, shown, mapping.shape, path)
             operators = self._operators(shown)

@@ -16,7 +16,7 @@ from zkv.client.models.form import ModelForm
 from zkv.client.models.index_upkeep import IndexUpkeep
 from zkv.client.models.indexes import DeclaredIndexes, Indexes
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.neighbours import conflict_of
+from zkv.client.models.neighbours import conflict_of, foreign_names
 from zkv.client.models.pipeline_results import ModelPipeline
 from zkv.client.models.queries import Translation, equalities
 from zkv.client.models.records import ModelRecords
@@ -78,7 +78,7 @@ class Declaration(Generic[M]):
         self.mapping = ModelMapping(model, times, str(namespace), tag)
         self.records = ModelRecords(self.mapping)
         self.admission = Admission(self.records, namespace)
-        self.form = ModelForm(self.mapping)
+        self.form = ModelForm(self.mapping, self._foreign_names)
         self.duplicates = TextDuplicates(self.form)
         self.in_database = lru_cache(TENANTS_KEPT)(self._copy_for)  # returns it for the database of a tenant
         self.indexes = DeclaredIndexes(self.mapping, indexes)
@@ -95,6 +95,9 @@ class Declaration(Generic[M]):
             if conflict := conflict_of([one.records for one in models]):
                 raise InvalidRequest(f"the models of {self.mapping.collection} do not fit together: {conflict}")
             self.beside.checked = models
+
+    def _foreign_names(self) -> set[str]:
+        return foreign_names(self.records, [one.records for one in self.beside.models])
 
     def _copy_for(self, database: str) -> "Declaration[M]":
         own = copy(self)

@@ -5,7 +5,7 @@ from itertools import permutations
 from typing import Any, Final, Literal
 
 from zkv.client.models.records import ModelRecords
-from zkv.client.models.shapes import Refused
+from zkv.client.models.shapes import Field, Refused
 
 _ADD_TAG: Final = (
     'give each model a tag such as `kind: Literal["cat"] = "cat"`, declare it with tag="kind", store the tags by a '
@@ -33,6 +33,28 @@ def conflict_of(models: Sequence[ModelRecords]) -> str:
             names = " and ".join(one.model.__name__ for one in alike)
             return f"none of {names} has all fields of the others; declare such a model too, or {_ADD_TAG}"
     return ""
+
+
+def foreign_names(own: ModelRecords, models: Sequence[ModelRecords]) -> set[str]:
+    """Return the names that show a document to be of another kind, so that the model must not replace it.
+
+    These are the tag, and the further fields of each declared model that does more than add fields with defaults.
+    The caller may mean to erase them or to keep them.
+    """
+    fields, found = {one.stored: one for one in own.mapping.fields}, {own.mapping.tag or "_id"}
+    for other in models:
+        if other.mapping.model is not own.mapping.model and _is_usable(other) and other.kinds == own.kinds:
+            theirs = [one for one in other.mapping.fields if one.stored != "_id"]
+            if any(_differs(fields.get(one.stored), one) for one in theirs):
+                found.update(one.stored for one in theirs)
+    return found - {"_id", *fields}
+
+
+def _differs(own: Field | None, other: Field) -> bool:
+    if own is None:
+        return other.is_required or bool(other.shape.choices)
+    defaults = [one.default() if one.default and one.is_constant else one.is_required for one in (own, other)]
+    return bool(defaults[0] != defaults[1])
 
 
 def _is_usable(model: ModelRecords) -> bool:

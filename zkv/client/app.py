@@ -297,7 +297,9 @@ class App:
 
         def decorate(function: Callable[P, R]) -> Memoized[P, R]:
             stored = result_codec(function, codec)
-            cached = kind(self._connection, stored, policy, name, function, app=self._name, ignore=ignore, group=group)
+            cached: Memoized[P, R] = kind(
+                self._connection, stored, policy, name, function, app=self._name, ignore=ignore, group=group
+            )
             self._declared.add_groupings(cached._groups.groupings)
             return cached
 

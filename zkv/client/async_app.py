@@ -236,7 +236,9 @@ class AsyncApp:
 
         def decorate(function: Callable[P, Awaitable[R]]) -> AsyncMemoized[P, R]:
             stored = result_codec(function, codec)
-            cached = kind(self._connection, stored, policy, name, function, app=self._name, ignore=ignore, group=group)
+            cached: AsyncMemoized[P, R] = kind(
+                self._connection, stored, policy, name, function, app=self._name, ignore=ignore, group=group
+            )
             self._declared.add_groupings(cached._groups.groupings)
             return cached
 

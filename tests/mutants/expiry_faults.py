@@ -1,4 +1,4 @@
-"""Faults in the shard clock and in the expiry of rows."""
+"""Faults in the shard clock and in the expiry of rows and documents."""
 
 from tests.mutants.mutant import Edit, Mutant
 
@@ -10,6 +10,14 @@ _KEEPS_WRITTEN_ROW = "(key in writers and not writers[key].is_blind(key))"
 _IN_ROWS = "tests/core/shard/test_expiry_in_rows.py"
 _SEARCH = "tests/core/node/test_expiry_search.py"
 _LATE = "the simulator does not bound the time for which a row stays after its expiry"
+_STORE = "zkv/documents/store"
+
+
+def _of_documents(name: str, file: str, old: str, new: str) -> Mutant:
+    edits, tests = (Edit(file, old, new),), ("tests/sim/test_expired_documents.py",)
+    breaks = "an app sees an expired document, or loses a live one"
+    return Mutant(name, "111", breaks, edits, tests=tests, include=("crossed", "expired documents"))
+
 
 FAULTS = (
     Mutant(
@@ -137,5 +145,26 @@ FAULTS = (
         seeds=0,
         tests=("tests/core/node/test_lock_faults.py",),
         why="too rare for a few seeds",
+    ),
+    _of_documents(
+        "update revives an expired document",
+        f"{_STORE}/writing/pending_documents.py",
+        "stored = None  # the commit of an upsert deletes it",
+        "pass",
+    ),
+    _of_documents(
+        "write deletes the live owner of its key",
+        f"{_STORE}/writing/expired_owners.py",
+        "if expiry.has(stored.document):",
+        "if True:",
+    ),
+    _of_documents(
+        "count has the expired documents", f"{_STORE}/operations/counts.py", "opened)) - len(expired)", "opened))"
+    ),
+    _of_documents(
+        "documents expire by the client's clock",
+        f"{_STORE}/catalogue/state.py",
+        "self.given_time or EnvironmentTime(",
+        "EnvironmentTime(",
     ),
 )

@@ -53,10 +53,11 @@ def test_a_worker_without_tasks_keeps_its_app(monkeypatch: pytest.MonkeyPatch) -
         crashed = Tenant("sessions", "crashed")
         remains = tenants.data_prefix(crashed.partition, run(app.client.ask, tenant_drops.remove(crashed)))
         assert load_whole_state(admin).unserved_ttl == ["sessions.shared", "sessions:*"]
+        assert shared.distinct("_id") == [1]
 
         worker = start_worker(stack, "sessions")
-        with app.tenant("kept"):
-            wait_until(lambda: shared.distinct("_id") == own.distinct("_id") == [1], "the documents have expired")
+        stored = [app.client.documents("sessions").shared, app.client.documents("sessions:kept").own]
+        wait_until(lambda: [one.distinct("_id") for one in stored] == [[1], [1]], "the documents are deleted")
         wait_until(lambda: not list(admin.scan(prefix=remains, table=apps.TABLE)), "the rows are deleted")
         assert load_whole_state(admin).unserved_ttl == []
         worker.terminate()

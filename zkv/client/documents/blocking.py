@@ -16,12 +16,14 @@ from bson import ObjectId
 from zkv.client import guards, runners
 from zkv.client.documents.declared_models import DeclaredModels
 from zkv.client.documents.slow_query_log import log_slow_query
+from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import Ask
 from zkv.client.shared_methods import defined_by
 from zkv.client.tenants.context import ENTRIES, tenants_in
 from zkv.client.tenants.joins import Joins
 from zkv.client.transactions.blocking import Transaction, require_no_generator, transact
 from zkv.client.transactions.plain_writes import RUNS, refuse_plain_write
+from zkv.core.apps.tasks.cluster_time import ClusterTime
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps, mark_awaited
@@ -45,6 +47,7 @@ from zkv.documents.methods import (
 from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
 from zkv.documents.slow_queries import SlowQuery
 from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.index_builds.awaited_ttls import DeclaredTtls
 from zkv.documents.store.joined_documents import join
 from zkv.documents.store.layout.bson_codec import Document as Document
 from zkv.documents.store.layout.bson_codec import decode
@@ -81,8 +84,8 @@ def new_store() -> DocumentStore:
 
 
 def application_store() -> DocumentStore:
-    """Create the store of `Client.documents`, which also logs slow queries."""
-    store = DocumentStore(partial(environment, log_slow_query), runs_together=True)
+    """Create the store of `Client.documents`, which also logs slow queries. Its apps use the cluster's time."""
+    store = DocumentStore(partial(environment, log_slow_query), runs_together=True, time=ClusterTime(surroundings()))
     store.share_with_apps()
     return store
 
@@ -93,6 +96,7 @@ class Scope(NamedTuple, Generic[A]):
     `ask` submits requests, and `client_store` returns the client's document store. In a transaction, `buffer` is that
     of the attempt, and `run_joined` runs an operation in it. Only the collections of apps have `add_migration`,
     and `per_tenant`, which is `Declarations.per_tenant`. The operations keep to `tenant`. Only a pipeline has `joins`.
+    The collections of apps hide expired documents, also by their declared `ttls`, unless the scope `is_raw`.
     """
 
     ask: A
@@ -104,13 +108,17 @@ class Scope(NamedTuple, Generic[A]):
     models: DeclaredModels | None = None
     tenant: Tenant | None = None
     per_tenant: Mapping[str, bool] | None = None
+    is_raw: bool = False
+    ttls: DeclaredTtls | None = None
     joins: Joins | None = None
 
     def store(self) -> DocumentStore:
         """Return the store for an operation that begins now. Raises InvalidRequest if the transaction has ended."""
         store = self.client_store() if self.buffer is None else join(self.buffer, self.client_store()).store
         if self.per_tenant is not None:
-            store = store.of_app
+            store = store.of_app.with_expired if self.is_raw else store.of_app
+            if self.ttls is not None:
+                store = store.declaring(self.ttls)
         if self.joins is not None:
             store = store.joining(self.joins.database_of)
         return store if self.tenant is None else store.in_tenant(self.tenant)
@@ -124,8 +132,16 @@ class Scope(NamedTuple, Generic[A]):
 
     def outer_store(self) -> DocumentStore:
         """Return the store for an operation that is no part of the transaction, if there is one."""
-        store = self.client_store() if self.per_tenant is None else self.client_store().of_app
+        store = self.client_store()
+        if self.per_tenant is not None:
+            store = store.of_app.with_expired if self.is_raw else store.of_app
+            if self.ttls is not None:
+                store = store.declaring(self.ttls)
         return store if self.tenant is None else store.in_tenant(self.tenant)
+
+    def raw(self, types: PythonTypes) -> "Scope[A]":
+        """Return the scope of a typed collection's `raw`, which sees what is stored."""
+        return self._replace(types=types, is_raw=True, ttls=None)
 
     def in_this_process(self) -> "Scope[A]":
         """Return a copy of the scope that raises Forked in a forked child. Cursors use it."""
@@ -150,6 +166,8 @@ class Scope(NamedTuple, Generic[A]):
             self.models,
             self.tenant,
             self.per_tenant,
+            self.is_raw,
+            self.ttls,
         )
 
     def id_read(self, namespace: Namespace, filter: object) -> IdRead | None:

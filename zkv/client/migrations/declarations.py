@@ -88,7 +88,9 @@ class Declarations:
         if model is not None:
             self._models[model.beside] = handle.name
         add = partial(self._add_migration, handle.name, model, handle._scope.types)
-        handle._scope = handle._scope._replace(add_migration=add)
+        declared = indexes if model is None else model.indexes
+        ttls = None if declared is None else declared.ttls_of(handle.name)
+        handle._scope = handle._scope._replace(add_migration=add, ttls=ttls)
 
     def add_groupings(self, of_function: Groupings) -> None:
         """Register the option `group` of a cached function."""

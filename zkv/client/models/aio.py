@@ -66,7 +66,7 @@ class AsyncTypedCollection(TypedAttributes[AsyncAsk, M]):
     @property
     def raw(self) -> AsyncCollection:
         """This collection with dicts and stored names, for projections, joins and migrations."""
-        return AsyncCollection(self._scope._replace(types=self._declared.raw_types), self._declared.namespace)
+        return AsyncCollection(self._scope.raw(self._declared.raw_types), self._declared.namespace)
 
     def within(self, txn: AsyncTransaction) -> "AsyncTypedCollection[M]":
         return AsyncTypedCollection(_within(self._scope, txn), self._declared)

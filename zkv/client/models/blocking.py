@@ -53,7 +53,7 @@ class TypedCollection(TypedAttributes[Ask, M]):
     @property
     def raw(self) -> Collection:
         """This collection with dicts and stored names, for projections, joins and migrations."""
-        return Collection(self._scope._replace(types=self._declared.raw_types), self._declared.namespace)
+        return Collection(self._scope.raw(self._declared.raw_types), self._declared.namespace)
 
     def within(self, txn: Transaction) -> "TypedCollection[M]":
         """Return this collection in a transaction: `orders.within(txn).insert_one(order)`."""

@@ -56,4 +56,10 @@ class Repair:
     def _is_used(self, index: Index, values: Document) -> Steps[bool]:
         store = self._store.with_collation(index.options.get("collation", {"locale": "simple"}))
         equal = {path: {"$eq": value} for path, value in values.items()}
-        return bool((yield from store.count(self._namespace, {"$and": [equal, index.partial_filter or {}]}, limit=1)))
+        return bool(
+            (
+                yield from store.with_expired.count(
+                    self._namespace, {"$and": [equal, index.partial_filter or {}]}, limit=1
+                )
+            )
+        )

@@ -202,7 +202,7 @@ class IndexUpkeep:
     def _is_quick(self, collection: Collection) -> Steps[bool]:
         """Whether a build neither waits for another client, nor reads many documents."""
         is_idle = all(one.is_ready for one in collection.indexes)
-        return is_idle and (yield from self._client_store.count(self._namespace)) < _READ_DOCUMENTS_MAX
+        return is_idle and (yield from self._client_store.with_expired.count(self._namespace)) < _READ_DOCUMENTS_MAX
 
     def _prepare_and_write(self, write: Callable[[DocumentStore], Steps[T]], inserted: int) -> Steps[T]:
         collection = self._client_store.cached(self._namespace)

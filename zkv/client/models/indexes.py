@@ -13,6 +13,7 @@ from zkv.client.models.queries import Translation
 from zkv.client.models.readings import readings_of
 from zkv.documents.methods import IndexKeys, index_spec, sort_fields
 from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
+from zkv.documents.store.index_builds.awaited_ttls import DeclaredTtls
 from zkv.documents.store.indexes.declared import NO_LANGUAGE, NULLS_DISTINCT, READINGS, counts_nulls
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import NOT_NULL, Collection
@@ -73,6 +74,11 @@ class DeclaredIndexes:
         indexes._original = self
         indexes._begin()
         return indexes
+
+    def ttls_of(self, name: str) -> DeclaredTtls | None:
+        """Return what lets documents expire before the indexes are built, or None if none of them is a TTL index."""
+        has_ttl = any("expireAfterSeconds" in one.options for one in self._indexes)
+        return DeclaredTtls(name, lambda: self.specs) if has_ttl else None
 
     def _begin(self) -> None:
         self.was_absent = False  # the collection, at the last read that has looked for it

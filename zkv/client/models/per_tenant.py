@@ -78,7 +78,7 @@ class _ModelsPerTenant(TypedAttributes[Any, M], Generic[M]):
         return self._ordinary(scope, self._declared.in_database(database))
 
     def _raw(self) -> tuple[Scope[Any], Namespace]:
-        return self._scope._replace(types=self._declared.raw_types), self._declared.namespace
+        return self._scope.raw(self._declared.raw_types), self._declared.namespace
 
 
 @_in_current_tenant

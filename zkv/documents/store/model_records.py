@@ -49,7 +49,7 @@ def first_finding(
 ) -> Steps[T | None]:
     """Return the first result of `find` for a stored document that matches, and has the last name of a path."""
     names = {path.rpartition(".")[2].encode() + b"\0" for path in paths}
-    scan = Matches(store._state, namespace, Query(filter))
+    scan = Matches(store.with_expired._state, namespace, Query(filter))
     while names and not scan.is_finished:
         for one in each((yield from scan.next_page())):
             if any(map(one.row.value.__contains__, names)) and (found := find(one.document)) is not None:

@@ -1,4 +1,4 @@
-"""Decides which documents have expired, for the deleter and for the stores that hide them.
+"""Decides which documents have expired, for the deleter and for the stores that hide them (rule 111).
 
 A document has expired if it is in a ready TTL index with a date that is at least `expireAfterSeconds` old. In an array,
 the earliest date counts. Other values never expire. A handle that declares a TTL index counts it before it is ready.

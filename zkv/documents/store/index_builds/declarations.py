@@ -221,7 +221,7 @@ class Declarations:
             if is_missing or self.known(collection).recorded.intersection(readings[:1]):
                 raise LongBuild(self._namespace)
             return  # no model has recorded its readings for this index, so nothing shows that they have changed
-        matches = Matches(state, self._namespace, Query())
+        matches = Matches(state._replace(hides_expired=False), self._namespace, Query())
         while count and readings and escapes is not None and not matches.is_finished:
             for stored in each((yield from matches.next_page(LARGE_DOCUMENTS))):
                 if escapes(index, stored.document):

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from zkv.documents.store.catalogue.expiry import Expiry
+from zkv.documents.store.catalogue.expiry import Expiry, read_expiry
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.moves import count_moves
@@ -10,6 +10,7 @@ from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.reading.query import Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.sources import KeyRange, Scan
 
@@ -35,6 +36,18 @@ def leave_out_expired(state: StoreState, opened: OpenCollection, expiry: Expiry)
     if expiry.has_entries:
         found = yield from expired_ids(state, opened, expiry, limits.EXPIRED_ENTRIES)
         opened.expired = found if len(found) < limits.EXPIRED_ENTRIES else None
+
+
+def begin_expiry(
+    state: StoreState, opened: OpenCollection, query: Query, plans: Sequence[Plan], buckets: Sequence[int]
+) -> Steps[Expiry]:
+    """Take the time for a query. If entries can stand in for its documents, also find out which have expired."""
+    expiry = yield from read_expiry(state, opened.collection)
+    opened.expired, opened.hidden, opened.buckets = None, 0, buckets or opened.buckets
+    wants_entries = query.skip or query.needs_only_ids or query.distinct
+    if wants_entries and any(plan.reader if query.distinct else plan.is_covered for plan in plans):
+        yield from leave_out_expired(state, opened, expiry)
+    return expiry
 
 
 def live_documents(opened: OpenCollection, expiry: Expiry, page: Sequence[Stored]) -> Sequence[Stored]:

@@ -2,10 +2,12 @@
 
 from collections.abc import Sequence
 from functools import cached_property
-from typing import Final
+from typing import Final, NamedTuple
 
 from zkv.documents.query import Filter
-from zkv.documents.slow_queries import indexable
+from zkv.documents.slow_queries import SlowQuery, indexable
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.reading.query import Query
 
@@ -34,3 +36,26 @@ class IndexGain:
     def is_worthwhile(self, read: int) -> bool:
         """Whether an index would spare a fair share of so many documents."""
         return self._avoidable >= _SHARE_MIN * read
+
+
+class Counts(NamedTuple):
+    """How many documents a query has read, matched and returned. `has_sorted` says that it has sorted in memory."""
+
+    examined: int
+    matched: int
+    found: int
+    has_sorted: bool
+
+
+def report_slow(
+    state: StoreState, collection: Collection, query: Query, counts: Counts, gain: IndexGain | None
+) -> None:
+    """Tell the environment of a query that has read many documents for each result."""
+    if (report := state.environment().report_slow) is not None:
+        keys = [{"_id": 1}, *(one.key_pattern for one in collection.indexes if one.collation == query.collation)]
+        is_avoidable = gain is not None and gain.is_worthwhile(counts.examined)
+        if counts.has_sorted and query.limit:  # an index in that order would stop at the limit
+            is_avoidable = is_avoidable or counts.matched >= 2 * (query.skip + query.limit)
+        name, is_collated = str(collection.namespace), query.collation != collection.collation
+        numbers = query.skip, counts.examined, counts.found
+        report(SlowQuery(name, query.filter, query.given_sort, *numbers, keys, is_avoidable, is_collated))

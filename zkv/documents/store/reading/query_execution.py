@@ -17,8 +17,8 @@ from zkv.documents.query import EVERYTHING, Filter, is_plain
 from zkv.documents.query.normal_form import REWRITTEN, normal_form
 from zkv.documents.query.projection import Project, plain_projection
 from zkv.documents.query.used_paths import Paths, filter_paths, sort_paths, united
-from zkv.documents.slow_queries import READ_MIN, READ_PER_RESULT_MIN, SlowQuery
-from zkv.documents.store.catalogue.expiry import Expiry, can_expire, read_expiry
+from zkv.documents.slow_queries import READ_MIN, READ_PER_RESULT_MIN
+from zkv.documents.store.catalogue.expiry import Expiry, can_expire
 from zkv.documents.store.catalogue.index_library_versions import require_readable
 from zkv.documents.store.catalogue.known_declarations import with_way_out
 from zkv.documents.store.catalogue.state import StoreState
@@ -38,8 +38,8 @@ from zkv.documents.store.planning.plan_comparison import Contest, Goal
 from zkv.documents.store.planning.shapes import plans_by_shape
 from zkv.documents.store.planning.target_buckets import target_buckets
 from zkv.documents.store.planning.text_plans import no_text_index, with_scores
-from zkv.documents.store.reading.expired_entries import leave_out_expired, live_documents
-from zkv.documents.store.reading.index_gain import IndexGain
+from zkv.documents.store.reading.expired_entries import begin_expiry, live_documents
+from zkv.documents.store.reading.index_gain import Counts, IndexGain, report_slow
 from zkv.documents.store.reading.intercepted_requests import with_requests
 from zkv.documents.store.reading.moved_documents import MovesSource
 from zkv.documents.store.reading.plan_switches import Progress
@@ -341,18 +341,9 @@ class Matches:
             self.is_finished = self.is_finished or not self._left
         self._found += len(page)
         if self._examined >= READ_MIN and self.is_finished and self._examined >= READ_PER_RESULT_MIN * self._found:
-            self._report_slow(self._opened.collection)
+            counts = Counts(self._examined, self._matched, self._found, self._sorted is not None)
+            report_slow(self._state, self._opened.collection, self._query, counts, self._gain)
         return page
-
-    def _report_slow(self, collection: Collection) -> None:
-        if (report := self._state.environment().report_slow) is not None:
-            query, name = self._query, str(self._namespace)
-            keys = [{"_id": 1}, *(one.key_pattern for one in collection.indexes if one.collation == query.collation)]
-            is_avoidable = self._gain is not None and self._gain.is_worthwhile(self._examined)
-            if self._sorted is not None and query.limit:  # an index in that order would stop at the limit
-                is_avoidable = is_avoidable or self._matched >= 2 * (query.skip + query.limit)
-            counts, is_collated = (query.skip, self._examined, self._found), query.collation != collection.collation
-            report(SlowQuery(name, query.filter, query.given_sort, *counts, keys, is_avoidable, is_collated))
 
     def _judge_page(self, read: Sequence[Stored], discarded: int) -> None:
         """Note what an index would have spared of a page in which few documents match."""
@@ -365,7 +356,7 @@ class Matches:
         def attempt(opened: OpenCollection) -> "Steps[list[T]]":
             self.expiry = None
             if can_expire(self._state, opened.collection):
-                yield from self._begin_expiry(opened)
+                self.expiry = yield from begin_expiry(self._state, opened, self._query, self.plans, self.buckets)
             self._begin(opened)
             return [(yield from opened.checked_once(consume()))]
 
@@ -402,16 +393,6 @@ class Matches:
     def _after_opening(self, collection: Collection, steps: Steps[T]) -> Steps[T]:
         yield from self._open_contest(collection)
         return (yield from steps)
-
-    def _begin_expiry(self, opened: OpenCollection) -> Steps[None]:
-        """Set `expiry`. If index entries can stand in for documents, also find out which of these have expired."""
-        self.expiry, query = (yield from read_expiry(self._state, opened.collection)), self._query
-        opened.expired, opened.hidden = None, 0
-        if any(plan.reader if query.distinct else plan.is_covered for plan in self.plans) and (
-            query.skip or query.needs_only_ids or query.distinct
-        ):
-            opened.buckets = self.buckets or opened.buckets
-            yield from leave_out_expired(self._state, opened, self.expiry)
 
     def _begin(self, opened: OpenCollection) -> None:
         self._begin_plan(opened)

@@ -223,13 +223,7 @@ def commit_changes(
         return
     try:
         if changes and (cap := cap_of(collection)) is not None:
-            if state.is_in_transaction:
-                yield from confirm(collection)
-            refuse_in_transaction(state)
-            with in_queue(state, collection) as wait:
-                yield from wait
-                if not (yield from _commit_capped(state, collection, cap, changes, recorded, conditions)):
-                    yield from _make_room(state, collection, cap)
+            yield from _commit_in_queue(state, collection, cap, changes, recorded, conditions)
         else:
             yield from _commit_all(state, collection, changes, recorded, conditions, in_parts=len(changes) == 1)
     except Refused as refused:
@@ -262,6 +256,23 @@ def _commit_over_expired(
         raise Interfered  # the duplicate has changed since the commit
     refused.taken = owners.taken
     raise refused
+
+
+def _commit_in_queue(
+    state: StoreState,
+    collection: Collection,
+    cap: Cap,
+    changes: Sequence[Change],
+    recorded: Sequence[Recorded],
+    conditions: Sequence[AtomicOperation],
+) -> Steps[None]:
+    if state.is_in_transaction:
+        yield from confirm(collection)
+    refuse_in_transaction(state)
+    with in_queue(state, collection) as wait:
+        yield from wait
+        if not (yield from _commit_capped(state, collection, cap, changes, recorded, conditions)):
+            yield from _make_room(state, collection, cap)
 
 
 def _commit_capped(

@@ -9,7 +9,7 @@ from zkv.documents.collation.scopes import run_in
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import EVERYTHING, Filter, is_plain
-from zkv.documents.store.catalogue.expiry import Expiry, can_expire, known_expiry, read_expiry
+from zkv.documents.store.catalogue.expiry import Expiry, can_expire, known_expiry, read_expiry, see_the_same
 from zkv.documents.store.catalogue.forms import encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -108,6 +108,8 @@ class DocumentsById:
         if last is not None and last.before is None:  # each document must have a row to write or delete
             return None
         stored = self._stored.get(write.target) if last is None else stored_after(last)
+        if write.state is not self._state and not see_the_same(write.state, self._state, collection):
+            return None
         if self._expiry is not None and stored is not None and not self._is_live(stored):
             if last is not None:
                 return None
@@ -181,6 +183,8 @@ class FirstMatches:
 
         After a change, a result counts only if it changes a match, because the commit checks no other document.
         """
+        if write.state is not self._state and not see_the_same(write.state, self._state, self._collection):
+            return None
         if self._change is None:
             return self._run(write)
         if self._change.before is None:

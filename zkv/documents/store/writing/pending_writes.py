@@ -39,6 +39,7 @@ class PendingWrite:
         "retry",
         "shape",
         "sharing",
+        "state",
         "statement",
         "target",
         "tenancy",
@@ -63,7 +64,7 @@ class PendingWrite:
         self.statement = statement
         self.validates = state.validates
         self.form, self.gate = state.form, state.catalogue.gate
-        self.tenancy = state.catalogue.tenancy
+        self.state, self.tenancy = state, state.catalogue.tenancy
         self.collection: Collection | None = None  # that of the attempt which has given the write its outcome
         self.meter = CURRENT.get()
         self.variables = copy_context()

@@ -8,7 +8,7 @@ if the attempt has committed. So one order must explain the committed and the di
 """
 
 import asyncio
-from collections.abc import Awaitable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from random import Random
@@ -118,7 +118,13 @@ def transaction_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
     }
 
 
-class _Transactions(Load):
+class BorderedLoad(Load):
+    """A load on documents. After `prepare`, `borders` has the keys at which its table can split."""
+
+    borders: list[bytes]
+
+
+class _Transactions(BorderedLoad):
     """Runs random transactions, and records all their attempts.
 
     `borders` has keys between the collections. The first one separates those that transactions write.
@@ -128,7 +134,7 @@ class _Transactions(Load):
 
     def __init__(self, driver: Driver, scene: Scene) -> None:
         super().__init__(driver, scene.world.rng(self.name), _SCALE)
-        self.borders: list[bytes] = []
+        self.borders = []
         self._scene = scene
         self._history: list[Operation] = []
         self._unknown = 0  # commits of unknown effect
@@ -349,11 +355,13 @@ def _replay(statements: Sequence[_Statement], state: State, *, commits: bool) ->
 class DocumentTransactionLoad:
     """Runs the use "document transactions", without gateways. It implements `scene.Load`."""
 
+    use: Callable[[Driver, Scene], BorderedLoad] = _Transactions
+
     def __init__(self, scene: Scene, uses: Sequence[str]) -> None:
         self.events: Mapping[str, Event] = {}
         self._scene = scene
         self._processes = GatewayProcesses(scene.world, scene.report, scene.testbed.new_program, 0, ())
-        self._uses = [_Transactions(self._processes.driver, scene) for _ in uses]
+        self._uses = [self.use(self._processes.driver, scene) for _ in uses]
         self._stopping = asyncio.Event()
         self._running: asyncio.Task[None] | None = None
 

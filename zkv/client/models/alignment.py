@@ -63,8 +63,7 @@ def _read_alone(values: Values, stored: Any, shape: Shape) -> Any:
 def _read_object(values: Values, stored: dict[str, Any], shape: Shape) -> Any:
     """The result lacks the defaults that can differ between two reads."""
     kind = values.model_of(stored, shape)
-    fields = [one for one in fields_in(kind) if not one.is_constant and not one.is_required]
-    generated = {one.stored for one in fields if stored.keys().isdisjoint(one.names)}
+    generated = {one.stored for one in fields_in(kind) if not one.is_constant and not one.is_required} - stored.keys()
     with suppress(Exception):  # any error of a validator
         read = values.store(by_either_library(kind, values.load_fields(stored, kind)), shape, "an item")
         return {name: one for name, one in read.items() if name not in generated}

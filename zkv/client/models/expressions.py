@@ -25,7 +25,7 @@ from zkv.client.models.computed_shapes import (
     step,
 )
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.queries import USE_RAW, Translation, is_constant, is_path, items_of
+from zkv.client.models.queries import USE_RAW, Translation, is_constant, is_path, items_of, undotted
 from zkv.client.models.shapes import ANY, Refused, Shape, is_array
 from zkv.documents.store.layout.bson_codec import Document
 
@@ -275,13 +275,6 @@ def only_entry(given: object) -> tuple[str, Any]:
     if not isinstance(given, Mapping) or len(given) != 1:
         raise Refused("a stage or operator must be a dict with one key", 'write it as in {"$sum": "$total"}')
     return items_of(given)[0]
-
-
-def undotted(stored: str) -> str:
-    """Return a stored name that can be a step of a path."""
-    if "." in stored:
-        raise Refused(f"a field is stored as `{stored}`, and a path cannot name that", "remove the alias's dot")
-    return stored
 
 
 def _key(given: object) -> str:

@@ -19,9 +19,9 @@ from zkv.client.models.computed_shapes import (
     joined,
     new_object,
 )
-from zkv.client.models.expressions import Expressions, Term, is_operation, only_entry, undotted
+from zkv.client.models.expressions import Expressions, Term, is_operation, only_entry
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.queries import USE_RAW, add_once, items_of
+from zkv.client.models.queries import USE_RAW, add_once, items_of, undotted
 from zkv.client.models.shapes import ANY, Refused, Shape, is_array
 from zkv.client.models.stored_tests import OF_STORED, has_any
 from zkv.documents.methods import Spec

@@ -9,11 +9,11 @@ from bson import Regex
 from zkv.client.models.filter_values import ARRAYS, UNCHECKED, can_be_none, readings
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import ANY, Refused, Shape, fields_in, is_model
+from zkv.client.models.stored_tests import LOGICAL
 from zkv.client.models.values import StoredSet, Values, WrittenValues
 from zkv.documents.methods import IndexKeys, Spec, sort_fields
 from zkv.documents.store.layout.bson_codec import Document
 
-_LOGICAL: Final = ("$and", "$or", "$nor")
 _MIRRORED: Final = {"$lt": "$gt", "$lte": "$gte", "$gt": "$lt", "$gte": "$lte"}
 _RANGES: Final = tuple(_MIRRORED)
 _PATHS_MAX: Final = 256  # that are cached; the keys of a dict can make any number
@@ -44,11 +44,7 @@ class Translation:
             found = (name, id.shape if id else ANY) if is_top and name == "_id" else shape.part(name)
             if found is None:
                 raise self.unknown(path)
-            names[at], shape = found
-            if "." in names[at]:
-                raise Refused(
-                    f"`{name}` is stored as `{names[at]}`, and a path cannot name that", "remove the alias's dot"
-                )
+            names[at], shape = undotted(found[0]), found[1]
             if is_top and id is not None and names[at] == id.stored:
                 names[at] = "_id"
             if name.startswith("$["):
@@ -73,7 +69,7 @@ class Translation:
         """Translate a filter."""
         stored: Document = {}
         for name, condition in items_of(filter):
-            if name in _LOGICAL:
+            if name in LOGICAL:
                 stored[name] = [self.filter(one, inside) for one in condition]
             elif name == "$expr":
                 stored[name] = self._expression(condition)
@@ -109,7 +105,7 @@ class Translation:
         return [dict(self._array_condition(*one) for one in items_of(filter)) for filter in filters]
 
     def _array_condition(self, name: str, condition: Any) -> tuple[str, Any]:
-        if name in _LOGICAL:
+        if name in LOGICAL:
             return name, self.array_filters(condition)
         identifier, dot, path = name.partition(".")
         shape = self._identifiers.get(identifier, ANY)
@@ -284,10 +280,17 @@ def add_once(stored: Document, name: str, value: Any) -> None:
     stored[name] = value
 
 
+def undotted(stored: str) -> str:
+    """Return a stored name that can be a step of a path."""
+    if "." in stored:
+        raise Refused(f"a field is stored as `{stored}`, and a path cannot name that", "remove the alias's dot")
+    return stored
+
+
 def _has_operators(condition: object) -> bool:
     if not isinstance(condition, Mapping):
         return False
-    return any(str(name).startswith("$") and name not in _LOGICAL for name in condition)
+    return any(str(name).startswith("$") and name not in LOGICAL for name in condition)
 
 
 def _names_none(condition: Any) -> bool:

@@ -34,7 +34,7 @@ class Field(NamedTuple):
     """A field with its names in Python, in the document, and in the input of the library that builds the model.
 
     - `is_constant`: the default is a value, or the class of an empty container.
-    - `other_names`: a read also accepts the field under these.
+    - `other_names`: the library also accepts the field under these. A read refuses a document that has one.
     - `converts`: a validator gets the stored value, so a read may accept any type.
     - `has_derived_default`: a validator or other fields decide what a read makes of the missing field.
     """
@@ -51,7 +51,7 @@ class Field(NamedTuple):
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The names under which a document can have the field. A read takes the first one that it finds."""
+        """The names under which a document can have the field until a migration has settled them."""
         return self.stored, *self.other_names
 
     @property

@@ -71,7 +71,6 @@ def model(kind: Any, info: Any = ..., **config: Any) -> Any:
         (model(RootModel[AS_TEXT]), {"value": [7]}, "[7]"),
         (model(Lenient), {"value": None}, Lenient.OTHER),
         (model(list[str], Field(default_factory=lambda: [ROLE])), {}, ROLE),
-        (model(date, Field(default_factory=date.today)), {}, {"$gt": date(2020, 1, 1)}),
         (OldStyle, {"value": True}, "True"),
         (Initialized, {}, "7"),
     ],
@@ -107,9 +106,9 @@ def test_optional_field_with_a_steady_factory_is_not_none() -> None:
 
 
 def test_test_for_none_changes_no_other_condition() -> None:
-    things = holding(model(date | None, Field(default_factory=date.today)), {})
-    old, never = {"value": {"$lt": date(2020, 1, 1)}}, {"value": None, "_id": -1}
-    assert things.count_documents({"$or": [never, {"value": {"$gt": date(2020, 1, 1)}}]}) == 1
+    things = holding(model(str, Field(default_factory=lambda: "n")), {})
+    old, never = {"value": {"$lt": "m"}}, {"value": None, "_id": -1}
+    assert things.count_documents({"$or": [never, {"value": {"$gt": "m"}}]}) == 1
     assert things.count_documents({"$or": [never, old]}) == things.count_documents({"$nor": [{"value": None}]}) == 0
 
 
@@ -130,10 +129,10 @@ def test_empty_default_is_not_none(factory: Any) -> None:
 
 @INDEXES
 def test_default_that_changes_between_queries_is_not_remembered(indexes: Any) -> None:
-    days = [date(2026, 5, 1)]
-    things = holding(model(date, Field(default_factory=lambda: days[-1])), {}, indexes=indexes)
+    days = ["Monday"]
+    things = holding(model(str, Field(default_factory=lambda: days[-1])), {}, indexes=indexes)
     assert things.count_documents({"value": days[0]}) == 1
-    days.append(date(2026, 5, 2))
+    days.append("Tuesday")
     assert [things.count_documents({"value": day}) for day in days] == [0, 1]
 
 

@@ -5,7 +5,6 @@ import operator
 import random
 from datetime import date
 from decimal import Decimal
-from functools import partial
 from typing import Annotated, Any, NamedTuple
 from uuid import UUID
 
@@ -176,13 +175,11 @@ def test_no_field_is_lost_and_queries_agree_with_the_read_models(seed: int) -> N
     check_pair(seed)
 
 
-TWO = 2
 TEXTS = Version(str, ["1", "2", "3"])
 AS_TEXT = TypeAliasType("AS_TEXT", Annotated[str, pydantic.BeforeValidator(str)])
 ASKED = [  # only a read of the model tells these values
-    (None, NUMBERS._replace(alias={"default_factory": lambda: TWO})),
-    (None, NUMBERS._replace(alias={"default_factory": lambda: TWO, "validation_alias": "other"})),
-    (None, Version(date, DAYS, alias={"default_factory": partial(date, 2026, 5, 2)})),
+    (None, Version(str, ["a", "b", "c"], alias={"default_factory": lambda: "b"})),
+    (None, Version(str, ["a", "b", "c"], alias={"default_factory": lambda: "b", "validation_alias": "other"})),
     (None, Version(int, [1, 2, 3], "2", {"validate_default": True})),
     (None, Version(Annotated[int, pydantic.AfterValidator(abs)], [1, 2, 3], -2, {"validate_default": True})),
     (NUMBERS, TEXTS._replace(alias={"coerce_numbers_to_str": True})),

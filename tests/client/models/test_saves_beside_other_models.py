@@ -86,8 +86,7 @@ def test_tag_does_not_identify_an_item() -> None:
         lambda: Decimal("0.5"),
         lambda: Color.RED,
         lambda: Line("a"),
-        lambda: date(2026, 5, 1),
-        partial(int, 1),
+        partial(int, 0),
         list[str],
     ],
 )

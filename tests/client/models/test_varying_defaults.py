@@ -1,7 +1,8 @@
 """A default that stands in for a stored value is the same at each read, and no backfill skips it silently."""
 
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
+from time import time
 from typing import Any
 from uuid import UUID, uuid4
 
@@ -27,6 +28,10 @@ class Device(BaseModel):
         (UUID, Field(default_factory=uuid4), {}),
         (datetime, Field(default_factory=lambda: datetime.now(UTC)), {}),
         (str, Field(default_factory=lambda _: uuid4().hex), {}),
+        (date, Field(default_factory=date.today), {}),
+        (int, Field(default_factory=lambda: int(time())), {}),
+        (str, Field(default_factory=lambda: date.today().isoformat()), {}),
+        (list[date], Field(default_factory=lambda: [date.today()]), {}),
         (list[Device], ..., {"value": [{}]}),
     ],
 )
@@ -54,6 +59,20 @@ def test_steady_or_supplied_default_needs_no_migration() -> None:
             return {"token": UUID(int=1)} | given
 
     assert holding(Account, {}).find_one() == Account(roles=["user"], token=UUID(int=1))
+
+
+def test_clock_is_refused_beside_a_validator_and_within_a_default() -> None:
+    class Visit(BaseModel):
+        at: int = Field(default_factory=lambda: int(time()))
+
+        @model_validator(mode="before")
+        @classmethod
+        def unchanged(cls, given: Any) -> Any:
+            return given
+
+    for model in (Visit, create_model("Thing", visit=(Visit, Field(default_factory=Visit)))):
+        with pytest.raises(zkv.CodecError, match="another value at each read"):
+            holding(model, {}).find_one()
 
 
 def test_none_finds_a_missing_field_whose_factory_makes_an_empty_list() -> None:

@@ -16,6 +16,7 @@ from bson import Binary, Decimal128, Int64, ObjectId
 
 from zkv.client.models.conversion import Conversion
 from zkv.client.models.deviations import TextField, deviations, selector, text_field, values_of_factories
+from zkv.client.models.factories import is_steady
 from zkv.client.models.form_checks import FieldChecks, stored_types
 from zkv.client.models.kinds import has_other_literal, signature_of
 from zkv.client.models.mapping import ModelMapping
@@ -95,16 +96,14 @@ class ModelForm(Generic[M]):
         _log.warning("a query of %s is slower, because it lacks a hidden index; %s", self.mapping.collection, advice)
 
     def is_steady(self, field: Field) -> bool | None:
-        """Whether two calls of a field's default factory agree. Returns None if it fails.
+        """Whether a field's default factory gives the same value at each read. Returns None if it fails.
 
         A factory can count its calls. So it is first called when a query may have met a document that lacks the field.
         """
         assert field.default is not None
         if field.default not in self._is_steady:
             with suppress(CodecError), self.mapping.refusing("a default factory has failed"):
-                first = field.default()
-                decode(encode({"": [*range(100)]}))  # a clock advances meanwhile
-                self._is_steady[field.default] = bool(first == field.default())
+                self._is_steady[field.default] = is_steady(field.default)
         return self._is_steady.get(field.default)
 
     def values_of_factories(self, path: str, *, asks: bool) -> Sequence[Any] | None:
@@ -281,16 +280,14 @@ class ModelLens(FieldChecks):
     def open_to_backfill(self, document: Document, shown: Document, names: Container[str]) -> frozenset[str]:
         """Select the missing fields with a factory that a test for None also finds.
 
-        A factory such as `date.today` looks steady, and a backfill must find its field. So the test finds each date.
-        It also finds any other value if the field cannot be None, because the test can then mean no more.
+        These are the fields that cannot be None, because the test can then mean no more than a backfill.
         """
         named = [one for one in self._form.mapping.fields if one.stored in names and one.stored not in document]
         found = [one for one in named if self._is_from_factory(one, document) or shown.get(one.stored) in ([], {})]
         return frozenset(
             one.stored
             for one in found
-            if isinstance(value := shown.get(one.stored), datetime)
-            or not (one.shape.allows_none or (value == [] and one.shape.items.allows_none))
+            if not (one.shape.allows_none or (shown.get(one.stored) == [] and one.shape.items.allows_none))
         )
 
     def shown_to_write(self, document: Document) -> Document:

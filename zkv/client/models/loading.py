@@ -19,7 +19,8 @@ from bson import Binary, Decimal128, Int64
 from bson.binary import UUID_SUBTYPE
 
 from zkv.client.models.building import build
-from zkv.client.models.shapes import ANY, Field, Refused, Shape, class_of, converts_objects, fields_in, is_pydantic
+from zkv.client.models.factories import is_steady
+from zkv.client.models.shapes import ANY, Refused, Shape, class_of, converts_objects, fields_in, is_pydantic
 from zkv.documents.values.decimals import as_decimal
 from zkv.documents.values.order import sort_key
 
@@ -29,7 +30,10 @@ _MIDNIGHT: Final = time()
 
 
 class Unsteady(Exception):
-    """An object lacks the named field, whose default factory may give another value at each read."""
+    """An object lacks the named field, whose default factory may give another value at each read.
+
+    The second argument says whether a validator or the other fields can supply the value. Only reads can then tell.
+    """
 
 
 class Loader:
@@ -135,6 +139,7 @@ class ObjectLoader:
     def __init__(self, loader: Loader, kind: Any, id_name: str | None = None) -> None:
         self._name, self._id_name, loader = kind.__name__, id_name, loader.within(kind)
         self._factories = [one for one in fields_in(kind) if loader.is_wary and not one.is_constant]
+        self._has_validator = converts_objects(kind)
         self._fields = {one.stored: one for one in fields_in(kind)}
         self._converters = {name: _ByClass(loader, one.shape) for name, one in self._fields.items()}
         self._raw_enums = {  # a validator gets their stored text, and pydantic then finds the member
@@ -174,8 +179,8 @@ class ObjectLoader:
         if self._id_name is not None and "_id" in own:
             own = {name: None if name == self._id_name else name for name in stored} | {"_id": self._id_name or None}
         for one in self._factories:
-            if one.stored not in own.values() and not one.is_required and _may_vary(one):
-                raise Unsteady(f"{self._name}.{one.name}")
+            if one.stored not in own.values() and not one.is_required and not (one.default and is_steady(one.default)):
+                raise Unsteady(f"{self._name}.{one.name}", one.default is None or self._has_validator)
         arguments = {self._fields[one].argument for one in own.values() if one in self._fields}
         names, steps = [], []
         for name, value in stored.items():
@@ -220,15 +225,6 @@ class _Choices:
         if (key := sort_key(stored)) in self._by_key:
             return self._by_key[key]
         return stored if self._otherwise is None else self._otherwise(stored)
-
-
-def _may_vary(field: Field) -> bool:
-    """Whether two calls of a default factory differ. One that takes the other fields cannot be asked here."""
-    if field.default is None:
-        return True
-    first = field.default()
-    sort_key([*range(100)])  # a clock advances meanwhile
-    return bool(first != field.default())
 
 
 def _in_utc(stored: datetime) -> datetime:

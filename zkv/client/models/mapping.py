@@ -9,6 +9,7 @@ from uuid import UUID, uuid4
 from bson import Binary, ObjectId
 
 from zkv.client.models.building import builder, by_either_library, require_loadable
+from zkv.client.models.factories import has_unsteady_default
 from zkv.client.models.loading import Unsteady
 from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_root_model
 from zkv.client.models.undeclared import declared_fields
@@ -261,13 +262,13 @@ class ModelMapping(Generic[M]):
             raise Refused(f"its tag `{self.tag}` is {shown(document.get(self.tag or ''))}", "use the model of its kind")
         try:
             loaded = self._loaders[is_wary](document)  # the first call also completes a model with forward references
-        except Unsteady as field:
-            if changed_part(first := self.load(document), self.load(document)):
-                advice = (
-                    "run `zkv migrate` to store one; while an old release inserts documents, give it the default None"
-                )
-                raise Refused(f"it lacks {field}, whose default is another value at each read", advice) from None
-            return first  # a validator supplies the field
+        except Unsteady as error:
+            field, may_be_supplied = error.args
+            first = self.load(document)
+            if may_be_supplied and not has_unsteady_default(first) and not changed_part(first, self.load(document)):
+                return first
+            advice = "run `zkv migrate` to store one; while an old release inserts documents, give it a plain default"
+            raise Refused(f"it lacks {field}, whose factory can give another value at each read", advice) from None
         model: M = self._build(loaded)
         return model
 

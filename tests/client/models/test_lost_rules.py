@@ -6,7 +6,7 @@ from typing import Annotated, Any
 from uuid import UUID, uuid4
 
 import pytest
-from pydantic import AfterValidator, create_model
+from pydantic import AfterValidator, EmailStr, create_model
 
 import zkv
 from tests.client.models.memory_database import database, refused
@@ -24,6 +24,7 @@ TEXT = Index([("about", "text")])
 LIVE = {"deleted": False}
 ENDED_RULE = "the unique rule of the index rule ends or becomes weaker"
 OLD_DUPLICATES = "the unique index rule would accept duplicates from the old release"
+NEW_VALIDATOR = "the unique index rule has a new validator, so the old release could store duplicates"
 
 
 @dataclass
@@ -191,7 +192,7 @@ def test_inserts_wait_until_the_index_has_the_values_of_reads(
     with refused("zkv migrate"):
         users.insert_one(model(id=2, email=value))
     lower = migration_of({"email": "A"}, lambda one: one.update(email="a"), users._scope.types, "exact")
-    assert whats(migrate(users, lower).problems) == [OLD_DUPLICATES]
+    assert whats(migrate(users, lower).problems)[-1] == OLD_DUPLICATES
     assert migrate(users, lower, stopped=True).passed
     with pytest.raises(zkv.DocumentError, match="E11000"):
         users.insert_one(model(id=2, email=value))
@@ -204,6 +205,40 @@ def test_an_indexed_value_that_a_validator_changes_is_a_problem(index: Index) ->
     for check in (True, False):
         problems = migrate(users, check=check, stopped=True).problems
         assert whats(problems) == ["the index rule lacks the value that a read returns"]
+
+
+@dataclass
+class LowerByHook(User):
+    def __post_init__(self) -> None:
+        self.email = self.email.lower()
+
+
+@pytest.mark.parametrize("model", [Lower, LowerByHook, create_model("New", id=int, email=EmailStr)])
+def test_a_new_validator_of_a_unique_field_needs_the_old_release_to_stop(model: Any) -> None:
+    release(shop := Shop(), User, unique()).insert_one(User(1, "ada@example.org"))
+    users = release(shop, model, unique())
+    for check in (True, False, False):
+        assert whats(migrate(users, check=check).problems) == [NEW_VALIDATOR]
+    if model is not LowerByHook:
+        with refused("--old-release-stopped"):
+            users.insert_one(model(id=2, email="bo@example.org"))
+    assert migrate(users, stopped=True).passed
+    users.insert_one(model(id=2, email="bo@example.org"))
+    assert migrate(release(shop, model, unique())).passed
+
+
+def test_a_validator_needs_no_stop_unless_an_earlier_model_has_lacked_it() -> None:
+    users = release(shop := Shop(), Lower, unique())
+    users.raw.create_index("email", unique=True, name="rule")
+    assert migrate(users).passed
+    release(shop := Shop(), Lower, unique()).insert_one(Lower(id=1, email="a"))
+    assert migrate(release(shop, Lower, unique())).passed
+
+
+def test_a_second_model_with_a_hook_shares_a_unique_index() -> None:
+    users, lower = (release(shop, model, unique()) for shop in [Shop()] for model in (User, LowerByHook))
+    users.insert_one(User(1, "a"))
+    lower.insert_one(LowerByHook(2, "b"))
 
 
 def test_a_later_release_can_change_the_index() -> None:

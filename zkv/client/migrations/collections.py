@@ -59,6 +59,14 @@ class CollectionRun:
                 self._report.problems.append(MigrationFinding("weakened", self._name, what, detail=STOP_OLD_RELEASE))
                 self._is_weakened = True
 
+    def _new_validators(self) -> Steps[None]:
+        """No stored document needs to show that the old release lacks a validator: its next one can."""
+        with suppress(DocumentError):  # `indexes` reports it
+            for name in (yield from self._indexes.with_new_validators()):
+                what = f"the unique index {name} has a new validator, so the old release could store duplicates"
+                self._report.problems.append(MigrationFinding("weakened", self._name, what, detail=STOP_OLD_RELEASE))
+                self._is_weakened = True
+
     def documents(self, progress: Progress, *, prune: bool = False) -> Steps[None]:
         """Run the migrations, and store the documents in their form. A check looks for duplicates instead."""
         store, report = self._store, self._report
@@ -69,6 +77,8 @@ class CollectionRun:
         forms = {one.mapping.model: one.form for one in self._models if one.form.reads_text_ids}
         of_ids = {one: finder_of_ids(store) for one in forms.values()}
         yield from self._text_marks(writes=self._declared.old_release_stopped)
+        if not self._declared.old_release_stopped:
+            yield from self._new_validators()
         if report.is_check:
             existing = yield from finders_of_existing(store, self._namespace)
             with suppress(DocumentError):  # `indexes` reports it

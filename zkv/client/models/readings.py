@@ -10,6 +10,8 @@ from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import Refused, fields_in, has_hooks, is_pydantic
 from zkv.documents.errors import DocumentError
 from zkv.documents.query.used_paths import filter_paths
+from zkv.documents.store.catalogue.forms import Cause
+from zkv.documents.store.indexes.declared import HOOK, VALIDATOR
 from zkv.documents.store.indexes.entries import entries_of
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Index
@@ -21,17 +23,20 @@ _UNREADABLE: Final = (CodecError, DocumentError, Refused)
 def readings_of(mapping: ModelMapping[Any], key: Iterable[str], filter: Mapping[str, Any] | None) -> list[str]:
     """Name each way in which the model can read another value than is stored, in the fields of an index."""
     paths = {*key, *(filter_paths(filter or {}) or ())} - {"_id"}
-    found = {f"{path} {one.cause.name}" for path in paths for one in deviations(mapping, path)}
-    return sorted(found.union(f"{path} code" for path in paths if any(_runs_code(mapping.model, path.split(".")))))
+    causes = {(path, one.cause) for path in paths for one in deviations(mapping, path)}
+    found = {path + VALIDATOR if cause is Cause.SPELLING else f"{path} {cause.name}" for path, cause in causes}
+    return sorted(found.union(path + end for path in paths for end in _code_of(mapping.model, path.split("."))))
 
 
-def _runs_code(kind: Any, names: Sequence[str]) -> Iterator[bool]:
-    yield has_hooks(kind)
+def _code_of(kind: Any, names: Sequence[str]) -> Iterator[str]:
+    if has_hooks(kind):
+        yield HOOK
     for field in fields_in(kind):
         if not names or field.stored == names[0]:
-            yield is_pydantic(kind) and schema_of(kind).field(field.name).may_change
+            if is_pydantic(kind) and schema_of(kind).field(field.name).may_change:
+                yield VALIDATOR
             for inner in (*field.shape.models, *field.shape.items.models) if names else ():
-                yield from _runs_code(inner, names[1:])
+                yield from _code_of(inner, names[1:])
 
 
 def as_read(form: ModelForm[Any], document: Document) -> Document:

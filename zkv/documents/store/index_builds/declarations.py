@@ -6,6 +6,7 @@ or replaces, and the older release does not build that again.
 An index has the stored values, and a model can read others. The specification of a model's unique index therefore lists
 its READINGS: the defaults, validators and conversions of its fields. Each needs a record that the index had the values
 that such a model reads. A call compares the documents of a small collection, and a migration those of any other.
+Only a migration records a further validator, because a model that lacks it may still be writing.
 
 Each record is a row in the first bucket, which backups, renames and drops treat like the collection's other rows.
 """
@@ -28,6 +29,7 @@ from zkv.documents.store.indexes.declared import (
     NULLS_DISTINCT,
     READINGS,
     RETIRED,
+    VALIDATOR,
     can_become,
     counts_nulls,
     fingerprint,
@@ -38,6 +40,7 @@ from zkv.documents.store.indexes.declared import (
     optional_paths,
     reading_fingerprint,
     reading_fingerprints,
+    validator_fingerprints,
 )
 from zkv.documents.store.indexes.specs import is_related, new_indexes, numbered
 from zkv.documents.store.layout import requests
@@ -216,9 +219,15 @@ class Declarations:
         """Compare the documents with the model's readings, and build a missing index. Raises DocumentError."""
         index, is_missing = declared.definition, declared.status is Status.MISSING
         readings = reading_fingerprints(index, self._specs)
+        recorded = self.known(collection).recorded
+        has_earlier_model = not recorded.isdisjoint(readings[:1])
+        if has_earlier_model and not recorded.issuperset(validator_fingerprints(index, self._specs, VALIDATOR)):
+            what = f"a model without the validator of this one could store duplicates in the unique index {index.name}"
+            advice = "stop the old release, and run `zkv migrate --old-release-stopped`"
+            raise DocumentError(f"{what}; {advice}", Code.CannotCreateIndex)
         count = yield from OpenCollection(collection).documents()
         if count >= LARGE_DOCUMENTS and state.builds_until_ms is not None:
-            if is_missing or self.known(collection).recorded.intersection(readings[:1]):
+            if is_missing or has_earlier_model:
                 raise LongBuild(self._namespace)
             return  # no model has recorded its readings for this index, so nothing shows that they have changed
         matches = Matches(state._replace(hides_expired=False), self._namespace, Query())

@@ -18,16 +18,20 @@ from zkv.documents.store.index_builds.builds import await_build, remove, try_bui
 from zkv.documents.store.index_builds.declarations import Specs, definitions
 from zkv.documents.store.index_builds.duplicates import DuplicateFinder
 from zkv.documents.store.indexes.declared import (
+    HOOK,
     REPLACEMENT,
     RETIRED,
+    VALIDATOR,
     can_become,
     counts_nulls,
     is_same,
     is_same_declaration,
     optional_key,
+    reading_fingerprint,
     reading_fingerprints,
     record_key,
     required_paths,
+    validator_fingerprints,
 )
 from zkv.documents.store.indexes.specs import is_related, numbered
 from zkv.documents.store.layout import requests
@@ -68,6 +72,19 @@ class IndexMigration:
                 found.changed.append(index.name)
             elif index.name in counting and (yield from without_optional_nulls(collection, index)) != index:
                 found.changed.append(index.name)  # its entries stay, but it stops allowing a second null
+        return found
+
+    def with_new_validators(self) -> Steps[list[str]]:
+        """Name the unique indexes with a validator that all earlier models with that index have lacked."""
+        collection, wanted = yield from self._read()
+        found = []
+        for index in wanted if collection.id else ():
+            if validators := validator_fingerprints(index, self._specs, VALIDATOR, HOOK):
+                prefix = collection.prefixes[0] + DECLARED
+                keys = [prefix + one for one in (reading_fingerprint(index, ""), *validators)]
+                rows = yield from read_rows(keys)
+                if rows[keys[0]] is not None and None in rows.values():
+                    found.append(index.name)
         return found
 
     def duplicate_finders(self) -> Steps[list[DuplicateFinder]]:

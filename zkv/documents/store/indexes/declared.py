@@ -13,6 +13,8 @@ REPLACEMENT: Final = ".replacement-"  # between the final name and the number, i
 RETIRED: Final = b"retired"  # the value of a record after a migration has dropped or replaced its index
 NULLS_DISTINCT: Final = "nulls_distinct"  # an option of a declaration, which is no part of the stored index
 READINGS: Final = "readings"  # likewise: see `index_builds.declarations`
+VALIDATOR: Final = " validator"  # ends a reading by which a field's own code or type can change a value
+HOOK: Final = " hook"  # likewise, for the code of a whole model
 NO_LANGUAGE: Final = "_zkv_language"  # the `language_override` of a model's text index, which no document has
 FINGERPRINT_BYTES: Final = 16
 _NEUTRAL: Final = {"expireAfterSeconds": None, "hidden": False}  # the options that do not change the entries
@@ -50,6 +52,13 @@ def reading_fingerprints(index: Index, specs: Sequence[Mapping[str, Any]]) -> li
     """The ends of the keys of the records for the index's READINGS. The first one stands for any reading."""
     lists = [spec[READINGS] for spec in specs if READINGS in spec and spec["name"] == index.name]
     return [reading_fingerprint(index, one) for readings in lists for one in ("", *readings)]
+
+
+def validator_fingerprints(index: Index, specs: Sequence[Mapping[str, Any]], *ends: str) -> list[bytes]:
+    """Those of the `reading_fingerprints` whose readings have one of these ends, and which all specifications share."""
+    lists = [set(spec[READINGS]) for spec in specs if READINGS in spec and spec["name"] == index.name]
+    shared = set.intersection(*lists) if lists else set()
+    return [reading_fingerprint(index, one) for one in sorted(shared) if one.endswith(ends)]
 
 
 def reading_fingerprint(index: Index, reading: str) -> bytes:

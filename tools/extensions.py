@@ -97,6 +97,9 @@ _CALLED: Final = (
         for name in ("cron", "jobs", "subqueues", "options", "overview", "rates", "schedules", "source")
     ),
     *(f"core/apps/tasks/{name}.py" for name in ("changed_limits", "cluster_time", "dates", "queue_source")),
+    *(f"core/apps/tasks/{name}.py" for name in ("follow_ups", "own_transactions")),
+    *("client/own_writes.py", "core/client/computation.py", "apps/memoize/groupings.py"),
+    "core/formats/tenant_spellings.py",
     *("client/concurrent_steps.py", "apps/queues/read_ahead.py"),
     *("client/app.py", "client/app_connections.py", "apps/start.py", "documents/declared_models.py"),
     *("client/lazy.py", "apps/memoize/entry.py", "apps/memoize/groups.py", "apps/memoize/sources.py"),

@@ -145,4 +145,11 @@ FAULTS = (
         ),
         "tests/client/tenants/test_memoized.py",
     ),
+    _tested(
+        "shared collection is created beside the record of the tenants",
+        "110",
+        "a name is both shared and per tenant",
+        Edit(_STORE + "catalogue/placements.py", "return [CheckVersion(record_key(*namespace), 0)]", "return []"),
+        "tests/client/tenants/test_placements.py",
+    ),
 )

@@ -101,8 +101,7 @@ class CollectionRun:
                 for finder in (*existing, *new):
                     self._add_to(finder, outcome.document)
                 for reader, finder in of_ids.items():
-                    id = reader.without_text(outcome.document, ["_id"])["_id"]
-                    finder.add({"_id": outcome.document["_id"], "id": id})
+                    finder.add({"_id": outcome.document["_id"], "id": reader.shown_id(outcome.document)})
             read += len(outcomes)
             progress(self._name, read, max(read, total))
 

@@ -18,10 +18,10 @@ from zkv.client.models.conversion import Conversion
 from zkv.client.models.deviations import TextField, deviations, selector, text_field, values_of_factories
 from zkv.client.models.factories import is_steady
 from zkv.client.models.form_checks import FieldChecks, stored_types
-from zkv.client.models.kinds import has_other_literal, signature_of
+from zkv.client.models.kinds import fixed_texts, has_other_literal
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import Field, Refused, converts_objects, has_hooks
-from zkv.client.models.spellings import IN_ANY_DOCUMENT, may_begin, parse_text, with_parsed
+from zkv.client.models.spellings import IN_ANY_DOCUMENT, may_begin, parse_text
 from zkv.client.models.stored_tests import (
     LOGICAL,
     OF_STORED,
@@ -160,7 +160,7 @@ class ModelForm(Generic[M]):
         """Describe how the model reads text as another type, in `_id` and in the fields of unique indexes."""
         unique = [path for index in collection.indexes if index.is_unique for path, _ in index.fields]
         fields = {path: field for path in ("_id", *unique) if (field := self.text_field(path))}
-        tags = tuple(one for one in signature_of(self.mapping.model, self.mapping.fields).tags if not one[2:])
+        tags = fixed_texts(self.mapping.model, self.mapping.fields)
         return [TextReader(path, field.shape.only.__name__, (), tags) for path, field in fields.items()]
 
     def may_store_text(self, path: str) -> bool:
@@ -169,28 +169,24 @@ class ModelForm(Generic[M]):
         kinds = {kind for shape in shapes for kind in stored_types(shape, self.mapping.values()) or {str}}
         return not kinds.isdisjoint((str, list, dict))
 
-    def may_begin(self, path: str, value: Any, text: bytes) -> bool:
-        """Whether a text that the model reads as this stored value can begin so."""
-        field = self.text_field(path)
-        return field is None or may_begin(field.kind, value, text)
+    def id_may_begin(self, id: Any, text: bytes) -> bool:
+        """Whether a text that the model reads as this `_id` can begin so."""
+        field = self.text_field("_id")
+        return field is None or may_begin(field.kind, id, text)
 
-    def without_text(self, document: Document, paths: Sequence[str], readers: Iterable[TextReader] = ()) -> Document:
-        """Return the document with the values that its texts at these paths stand for.
+    def shown_id(self, document: Document, readers: Iterable[TextReader] = ()) -> Any:
+        """Return the `_id` of a document, or the value that it stands for if it is a text.
 
-        A document that is no valid model can be one of another model. So only its UUIDs and dates count, and only
-        at the paths of the `readers` that the collection has recorded.
+        A document that is no valid model can be one of another model. So only a UUID or date counts there, and only
+        if the collection has recorded one of the `readers` for `_id`.
         """
-        lens = self.lens(frozenset(paths), True)
-        if lens.passes((document,)):
-            return document
         with suppress(DocumentError):  # a value that cannot be stored equals no stored one
-            document = lens.shown(document)
-        for path in sorted({one.path for one in readers}.intersection(paths)):
-            if (field := self.text_field(path)) and field.shape.only in IN_ANY_DOCUMENT:
-                document = with_parsed(
-                    document, path.split("."), partial(parse_text, self.mapping.model, field.shape.only)
-                )
-        return document
+            document = self.lens(frozenset(["_id"]), True).shown(document)
+        id, field = document["_id"], self.text_field("_id")
+        is_recorded = any(one.path == "_id" for one in readers)
+        if isinstance(id, str) and is_recorded and field and field.shape.only in IN_ANY_DOCUMENT:
+            return parse_text(self.mapping.model, field.shape.only, id)
+        return id
 
     def stored_fields(self, model: Any, fields: Sequence[Field], document: Document) -> Document:
         """Return these fields of a document's model as BSON, apart from defaults that BSON lacks. Raises Refused."""

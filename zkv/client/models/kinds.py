@@ -1,38 +1,24 @@
-"""The marks by which a model tells its own objects: its required fields, and the values of its literals.
-
-They serve hidden indexes as `conditions`, and other processes as a `Signature`.
-"""
+"""The marks by which a model tells its own objects: its required fields, and the values of its literals."""
 
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
 
 from zkv.client.models.shapes import Field, Shape, converts_objects
 from zkv.documents.store.layout.bson_codec import Document
 
 
-class Signature(NamedTuple):
-    """The objects have the `required` fields. Each of the `tags` is a field's name, followed by its allowed texts."""
-
-    required: tuple[str, ...] = ()
-    tags: tuple[tuple[str, ...], ...] = ()
-
-    def fits(self, stored: Document) -> bool:
-        """Whether the model may be able to read this object."""
-        if not all(name in stored for name in self.required):
-            return False
-        return all(stored[name] in texts for name, *texts in self.tags if isinstance(stored.get(name), str))
-
-
-def signature_of(kind: Any, fields: Sequence[Field]) -> Signature:
-    """Return the marks of a model with these fields, for a process that does not have the model."""
+def fixed_texts(kind: Any, fields: Sequence[Field]) -> tuple[tuple[str, ...], ...]:
+    """List the stored name and the text of each field that accepts only one text, for a `TextReader`."""
     tested = [] if converts_objects(kind) else [one for one in fields if one.stored != "_id"]
-    required = tuple(sorted(one.stored for one in tested if one.is_required))
-    return Signature(required, tuple(sorted((one.stored, *texts) for one in tested if (texts := _texts(one)))))
+    return tuple(sorted((one.stored, *texts) for one in tested if len(texts := _texts(one)) == 1))
 
 
 def conditions(kind: Any, fields: Sequence[Field], prefix: str) -> Iterator[Document]:
-    """Yield the marks of a model as filters, which each valid object at the path `prefix` matches."""
+    """Yield the marks of a model as filters, which each valid object at the path `prefix` matches.
+
+    The name of a stored guard index is a hash of these filters, so any change of them needs a migration.
+    """
     for field in fields:
         if field.stored == "_id" or any("." in name or name.startswith("$") for name in field.names):
             continue

@@ -4,14 +4,12 @@ The spellings of a value differ in case, punctuation and zeros, and have the sam
 """
 
 import re
-from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
-from bson import Binary, Decimal128, ObjectId
-from bson.errors import InvalidId
+from bson import Binary, Decimal128
 
 from zkv.client.models.building import build, by_pydantic
 from zkv.client.models.shapes import ANY, is_pydantic
@@ -23,21 +21,11 @@ _NOT_DECIMAL: Final = re.compile(rb"[e\x80-\xff].*|[^0-9]", re.DOTALL)  # with a
 
 
 def parse_text(model: type, kind: type, text: str) -> Any:
-    """Return the stored value that the model's library reads from a text, or else the text."""
+    """Return the stored UUID or date that the model's library reads from a text, or else the text."""
     try:
-        value = ObjectId(text) if kind is ObjectId else (by_pydantic if is_pydantic(model) else build)(kind, text)
-        return Values("utc" if getattr(value, "tzinfo", None) else "naive").store(value, ANY, "a text")
-    except (ValueError, ArithmeticError, InvalidId):
+        return Values("naive").store((by_pydantic if is_pydantic(model) else build)(kind, text), ANY, "a text")
+    except (ValueError, ArithmeticError):
         return text
-
-
-def with_parsed(value: Any, path: Sequence[str], parse: Callable[[str], Any]) -> Any:
-    """Return a copy with the result of `parse` for each text at the path, which enters arrays."""
-    if isinstance(value, list):
-        return [with_parsed(one, path, parse) for one in value]
-    if isinstance(value, dict) and path and path[0] in value:
-        return value | {path[0]: with_parsed(value[path[0]], path[1:], parse)}
-    return parse(value) if isinstance(value, str) and not path else value
 
 
 def may_begin(kind: type, stored: Any, text: bytes) -> bool:

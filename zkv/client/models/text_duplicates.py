@@ -10,7 +10,6 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from zkv.client.models.form import ModelForm
-from zkv.client.models.kinds import Signature
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.forms import TextSearch
 from zkv.documents.store.indexes.entries import has_same_entries
@@ -73,10 +72,14 @@ class TextDuplicates:
 
 def _refuse_text(marks: _Marks, paths: Sequence[str], document: Document) -> None:
     for one in marks.others:
-        if one.path in paths and stores_text(document, one.path) and Signature((), one.tags).fits(document):
+        if one.path in paths and stores_text(document, one.path) and _may_read(one, document):
             what = f"another model of {marks.collection.namespace} reads the unique field {one.path} as {one.kind}"
             advice = "if this code is current, stop the other release and run `zkv migrate --old-release-stopped`"
             raise DocumentError(f"{what}, so a text could be a duplicate; {advice}", Code.CannotCreateIndex)
+
+
+def _may_read(reader: TextReader, document: Document) -> bool:
+    return all(document[name] in texts for name, *texts in reader.tags if isinstance(document.get(name), str))
 
 
 def _of_new_entries(

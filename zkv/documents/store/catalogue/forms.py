@@ -167,12 +167,12 @@ class Form(Protocol):
         """Return the usual texts that the caller sees as this `_id`. To read them is faster than a `TextSearch`."""
         ...
 
-    def may_begin(self, path: str, value: Any, text: bytes) -> bool:
-        """Whether a text that the caller sees as this value can begin so."""
+    def id_may_begin(self, id: Any, text: bytes) -> bool:
+        """Whether a text that the caller sees as this `_id` can begin so."""
         ...
 
-    def without_text(self, document: Document, paths: Sequence[str], readers: Iterable[TextReader] = ()) -> Document:
-        """Return the document with the values that its texts at these paths stand for."""
+    def shown_id(self, document: Document, readers: Iterable[TextReader] = ()) -> Any:
+        """Return the `_id` of a document, or the value that it stands for if it is a text."""
         ...
 
 

@@ -156,7 +156,7 @@ class Index(NamedTuple):
 class TextReader(NamedTuple):
     """A model that reads a text at a unique `path` as the class named `kind`: see `writing.text_marks`.
 
-    Its documents have the `required` fields. Each of the `tags` is a field's name, followed by its allowed texts.
+    Each of the `tags` is a field's name, followed by its allowed texts. `required` only keeps its place in the row.
     """
 
     path: str

@@ -39,7 +39,7 @@ class Found(NamedTuple):
 def id_search(form: Form, collection: Collection, id: Any) -> TextSearch:
     """Build the search for the texts that the caller sees as this `_id`."""
     prefixes = text_prefixes(collection, "_id")
-    return TextSearch(prefixes, partial(form.may_begin, "_id", id), partial(_has_id, form, collection, id))
+    return TextSearch(prefixes, partial(form.id_may_begin, id), partial(_has_id, form, collection, id))
 
 
 def text_prefixes(collection: Collection, path: str) -> list[bytes]:
@@ -101,4 +101,4 @@ def _next_start(may_begin: Callable[[bytes], bool], prefix: bytes, rest: bytes) 
 
 
 def _has_id(form: Form, collection: Collection, id: Any, document: Document) -> bool:
-    return encode_key(form.without_text(document, ["_id"], collection.text_readers)["_id"]) == encode_key(id)
+    return encode_key(form.shown_id(document, collection.text_readers)) == encode_key(id)

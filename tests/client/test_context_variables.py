@@ -237,13 +237,12 @@ def test_search_for_a_duplicate_reads_as_the_caller_of_its_write(callers: Caller
     class Ticket(BaseModel):
         id: int
         discount: Annotated[int, AfterValidator(within_limit)]
-        code: int
 
-    def renumber(tickets: Any, number: int) -> Any:
-        return tickets.update_one({"id": 0}, {"$set": {"code": number + 5}})
-
-    callers.raw.insert_many([{"_id": 0, "discount": 0, "code": 0}, {"_id": 1, "discount": 40, "code": "07"}])
-    results = callers(renumber, ["clerk", "clerk", role], Ticket, indexes=[zkv.Index("code", unique=True)])
+    callers(lambda tickets, _: tickets.insert_one(Ticket(id=0, discount=0)), ["clerk"], Ticket)
+    callers.raw.insert_one({"_id": "07", "discount": 40})
+    results = callers(
+        lambda tickets, n: tickets.insert_one(Ticket(id=n + 5, discount=0)), ["clerk", "clerk", role], Ticket
+    )
     assert [isinstance(one, zkv.ZkvError) for one in results] == [False, False, True]
     assert isinstance(results[2], error)
     assert role != "manager" or results[2].code == 11000

@@ -1,6 +1,7 @@
 """Several models in one collection: their tags, the record of the tag, and the sets of models that are refused."""
 
 from dataclasses import dataclass
+from datetime import datetime
 from itertools import permutations
 from typing import Any, Literal
 
@@ -100,6 +101,33 @@ def test_kind_changes_no_other_document(write: Any, query: dict[str, Any]) -> No
     assert admins.raw.find({"_id": {"$lt": 3}}).to_list() == OTHERS
 
 
+@pytest.mark.parametrize("is_default", [False, True])
+@pytest.mark.parametrize("indexes", [[], ["role"]])
+def test_collation_does_not_join_kinds(indexes: list[str], *, is_default: bool) -> None:
+    shop, collation = Shop(), {"locale": "en", "numericOrdering": True, "strength": 2}
+    if is_default:
+        shop.run(shop.client.create_collection(Namespace("shop", "people"), {"collation": collation}))
+    admins = database(shop).collection("people", Admin, tag="role", indexes=indexes)
+    other = {"_id": 1, "name": "Ann", "role": "Admin", "level": 1}
+    admins.raw.insert_one(other)
+    assert migrate(admins).problems == []
+    given: dict[str, Any] = {} if is_default else {"collation": collation}
+    assert admins.update_one({"id": 2}, {"$set": {"name": "Ann"}}, upsert=True, **given).upserted_id == 2
+    for query in ({}, {"name": "ANN"}, {"role": "admin"}):
+        assert admins.count_documents(query, **given) == 1
+        assert admins.find(query, **given).to_list() == [Admin(id=2, name="Ann")]
+        assert admins.aggregate([{"$match": query}, {"$count": "all"}], **given).to_list() == [{"all": 1}]
+    assert database(shop).collection("people", Admin, tag="role").delete_many({}, **given).deleted_count == 1
+    assert admins.raw.find().to_list() == [other]
+
+
+def test_page_of_a_kind_continues_with_the_token_of_a_first_call() -> None:
+    shop, admins = people()
+    admins.insert_one(Admin(id=4))
+    token = database(shop).collection("people", Admin, tag="role").find().page(1).next
+    assert admins.find().page(1, after=token).items == [Admin(id=4)]
+
+
 @pytest.mark.parametrize("id", [1, 2])
 def test_id_of_another_kind_is_a_duplicate(id: int) -> None:
     _, admins = people()
@@ -149,6 +177,21 @@ def test_kind_does_not_drop_the_others() -> None:
     with pytest.raises(zkv.DocumentError, match="tag='role'"):
         database(shop).collection("people", Admin).drop()
     assert admins.raw.count_documents({}) == 3
+
+
+def test_kind_lets_no_other_document_expire() -> None:
+    class Visit(Guest):
+        at: datetime
+
+    def visits(**options: Any) -> Any:
+        ttl = zkv.Index("at", expireAfterSeconds=60, **options)
+        return database(Shop()).collection("people", Visit, tag="role", indexes=[ttl])
+
+    for options in ({}, {"partialFilterExpression": {"name": "Ann"}}):
+        with pytest.raises(zkv.CodecError, match=r"other kinds.*partialFilterExpression"):
+            visits(**options).ensure_indexes()
+    for own in ("guest", {"$eq": "guest"}, {"$in": ["guest", "visitor"]}):
+        visits(partialFilterExpression={"role": own}).ensure_indexes()
 
 
 def test_tag_of_a_struct() -> None:

@@ -11,6 +11,7 @@ import msgspec
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.queries import Translation
 from zkv.client.models.readings import readings_of
+from zkv.client.models.shapes import Refused
 from zkv.documents.methods import IndexKeys, index_spec, sort_fields
 from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
 from zkv.documents.store.index_builds.awaited_ttls import DeclaredTtls
@@ -110,6 +111,8 @@ class DeclaredIndexes:
         translation, options = Translation(mapping), dict(index.options)
         if "partialFilterExpression" in options:
             options["partialFilterExpression"] = translation.filter(options["partialFilterExpression"])
+        if "expireAfterSeconds" in options and mapping.kinds:
+            _require_own_kind(mapping, options.get("partialFilterExpression", {}).get(mapping.tag))
         for name in ("weights", "wildcardProjection"):
             if isinstance(options.get(name), Mapping):
                 options[name] = translation.order(options[name])
@@ -122,6 +125,15 @@ class DeclaredIndexes:
         if options.get("unique") and set(key) != {"_id"}:
             options[READINGS] = readings_of(mapping, key, options.get("partialFilterExpression"))
         return decode(encode(index_spec(key, options)))
+
+
+def _require_own_kind(mapping: ModelMapping[Any], condition: Any) -> None:
+    """Refuse a kind's TTL index unless its `condition` on the tag selects only that kind."""
+    test = condition if isinstance(condition, Mapping) else {"$eq": condition}
+    if not all(one in mapping.kinds for one in test.get("$in", [test.get("$eq")])):
+        own = mapping.of_own_kind({})
+        advice = f"give it `partialFilterExpression={own!r}`, or declare it with a base model to expire all kinds"
+        raise Refused(f"a TTL index of {mapping.model.__name__} would also delete documents of other kinds", advice)
 
 
 def _leave_out_none(options: Document, paths: Sequence[str]) -> None:

@@ -1,5 +1,6 @@
 """The methods of a typed collection, as generators that both clients run. They convert for `CollectionMethods`."""
 
+import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from copy import copy
@@ -8,6 +9,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from bson.binary import STANDARD
 from bson.codec_options import CodecOptions, DatetimeConversion
+from bson.regex import Regex
 
 from zkv.client.documents.blocking import Scope, TakesMigrations
 from zkv.client.documents.declared_models import CollectionModels
@@ -185,7 +187,7 @@ class ModelMethods(Generic[M]):
 
         `upsert`: insert one if none matches. DocumentError 121: the write could lose or misplace such a field.
         """
-        query, stored = self._filter(filter), self._mapping.document(replacement)
+        query, stored = self._filter(filter, collation), self._mapping.document(replacement)
         if not upsert or "_id" in (*stored, *equalities(query)) or not self._mapping.has_own_ids:
             return (yield from self._replace(query, stored, collation, upsert=upsert))
         # The store generates only ObjectIds, and a document that exists cannot take a new id.
@@ -237,7 +239,7 @@ class ModelMethods(Generic[M]):
         collation: CollationSpec = None,
     ) -> Steps[M | None]:
         """As `update_one`, in the order `sort`. Returns the old model, with `return_document` the new one, or None."""
-        query = self._filter(filter)
+        query = self._filter(filter, collation)
         changes, _ = self._changes(update, query if upsert else None, ())
         options: Document = {"sort": self._order(sort), "upsert": upsert, "return_document": return_document}
         found = yield from self._write(
@@ -250,25 +252,26 @@ class ModelMethods(Generic[M]):
     ) -> Steps[M | None]:
         """Delete the first document that matches, in the order `sort`. Returns its model, or None."""
         plain = yield from self._plain()
-        found = yield from plain.find_one_and_delete(self._filter(filter), sort=self._order(sort), collation=collation)
+        query = self._filter(filter, collation)
+        found = yield from plain.find_one_and_delete(query, sort=self._order(sort), collation=collation)
         return None if found is None else self._mapping.read(found, "unknown", is_wary=False)
 
     def delete_one(self, filter: Spec, *, collation: CollationSpec = None) -> Steps[DeleteResult]:
         """Delete the first document that matches, and return the count."""
         plain = yield from self._plain()
-        return (yield from plain.delete_one(self._filter(filter), collation=collation))
+        return (yield from plain.delete_one(self._filter(filter, collation), collation=collation))
 
     def delete_many(self, filter: Spec, *, collation: CollationSpec = None) -> Steps[DeleteResult]:
         """Delete all documents that match, each on its own, and return the count."""
         plain = yield from self._plain()
-        return (yield from plain.delete_many(self._filter(filter), collation=collation))
+        return (yield from plain.delete_many(self._filter(filter, collation), collation=collation))
 
     def find(
         self, filter: Spec | None, sort: SortSpec | None, hint: str | Spec | None, **options: Any
     ) -> Steps[Cursor]:
         """Begin a query, and return its cursor."""
         plain = yield from self._plain(has_hint=hint is not None)
-        query = self._filter({} if filter is None else filter)
+        query = self._filter({} if filter is None else filter, options.get("collation"))
         return (yield from plain.find(query, None, self._order(sort), hint=self._hint(hint), **options))
 
     def page(
@@ -276,13 +279,17 @@ class ModelMethods(Generic[M]):
     ) -> Steps[Page[M]]:
         """Return one page of a query."""
         plain = yield from self._plain(has_hint=hint is not None)
-        query = self._filter({} if filter is None else filter)
+        query = self._filter({} if filter is None else filter, {})  # a token needs one filter, whatever is cached
         page = yield from plain.page(query, None, sort=self._order(sort), hint=self._hint(hint), **options)
         return Page([self._mapping.read(one) for one in each(page.items)], page.next)
 
     def aggregate(self, stages: Sequence[Spec], **options: Any) -> Steps[Cursor]:
         """Begin a translated pipeline, and return its cursor."""
         plain = yield from self._plain()
+        if self._mapping.kinds:  # a search must stay in the first stage
+            has_match = bool(stages) and "$match" in stages[0]
+            first = self._of_own_kind(stages[0]["$match"] if has_match else {}, options["collation"])
+            stages = [{"$match": first}, *stages[has_match:]]
         return (yield from plain.aggregate(stages, **options))
 
     def find_one(
@@ -290,7 +297,7 @@ class ModelMethods(Generic[M]):
     ) -> Steps[M | None]:
         """Return the model of the first document that matches, in the order `sort`, or None."""
         plain = yield from self._plain()
-        query = self._filter({} if filter is None else filter)
+        query = self._filter({} if filter is None else filter, collation)
         found = yield from plain.find_one(query, sort=self._order(sort), collation=collation)
         return None if found is None else self._mapping.read(found)
 
@@ -299,13 +306,15 @@ class ModelMethods(Generic[M]):
     ) -> Steps[int]:
         """Return the number of documents that match, after `skip` and up to `limit`."""
         plain = yield from self._plain()
-        return (yield from plain.count_documents(self._filter(filter), skip=skip, limit=limit, collation=collation))
+        query = self._filter(filter, collation)
+        return (yield from plain.count_documents(query, skip=skip, limit=limit, collation=collation))
 
     def distinct(self, key: str, filter: Spec | None = None, *, collation: CollationSpec = None) -> Steps[list[Any]]:
         """Return the different values of the field `key`, or of its items, in the documents that match."""
         path, shape = self._mapping.attempt("the key is invalid", Translation(self._mapping).path, key)
         plain = yield from self._plain()
-        values = yield from plain.distinct(path, self._filter({} if filter is None else filter), collation=collation)
+        query = self._filter({} if filter is None else filter, collation)
+        values = yield from plain.distinct(path, query, collation=collation)
         return [self._mapping.read_part(one, shape.items if shape.items.options else shape) for one in each(values)]
 
     def ensure_indexes(self) -> Steps[None]:
@@ -328,7 +337,7 @@ class ModelMethods(Generic[M]):
         return self._with_id(result)
 
     def _update(self, filter: Spec, update: Spec, conditions: Sequence[Spec], **options: Any) -> Steps[UpdateResult]:
-        query = self._filter(filter)
+        query = self._filter(filter, options["collation"])
         changes, filters = self._changes(update, query if options["upsert"] else None, conditions)
         result = yield from self._write(lambda plain: plain.update(query, changes, array_filters=filters, **options))
         return self._with_id(result)
@@ -389,12 +398,21 @@ class ModelMethods(Generic[M]):
             return result
         return result._replace(upserted_id=self._mapping.read_id(result.upserted_id, "unknown"))
 
-    def _filter(self, filter: Spec) -> Document:
+    def _filter(self, filter: Spec, collation: CollationSpec) -> Document:
         mapping = self._mapping
         query = mapping.id_filter(filter) or mapping.attempt(
             "the filter is invalid", Translation(mapping).filter, filter
         )
-        return query if mapping.tag is None else mapping.of_own_kind(query)
+        return query if mapping.tag is None else self._of_own_kind(query, collation)
+
+    def _of_own_kind(self, query: Document, collation: CollationSpec) -> Document:
+        """Limit a query to the model's kind. A collation can make two tags equal, but does not apply to a pattern."""
+        mapping, known = self._mapping, self._store.cached(self._namespace)
+        query = mapping.of_own_kind(query)
+        if not mapping.kinds or (collation is None and known is not None and known.collation is None):
+            return query
+        tags = [Regex(rf"^{re.escape(one)}\z") if isinstance(one, str) else one for one in mapping.kinds]
+        return query | {"$and": [*query.get("$and", ()), {mapping.tag: {"$in": tags}}]}
 
     def _order(self, sort: SortSpec | None) -> dict[str, int]:
         if sort is None:

@@ -31,10 +31,6 @@ class ModelPipeline:
         self._into = None if into is None else _mapping_of(into, mapping.times, mapping.collection)
         with mapping.refusing("the pipeline is invalid"):
             self.stages, self._shape = translated(mapping, pipeline, document_shape(mapping))
-        if mapping.kinds:  # a search must stay in the first stage
-            has_match = bool(self.stages) and "$match" in self.stages[0]
-            first = mapping.of_own_kind(self.stages[0]["$match"] if has_match else {})
-            self.stages = [{"$match": first}, *self.stages[has_match:]]
         # Each decision is made once for a shape, and for the names or the class of its values.
         self._converter: Callable[[Shape, Any], Convert] = cache(self._choose_converter)
         self._plan: Callable[..., list[tuple[str, str, Convert]]] = lru_cache(_PLANS_MAX)(self._make_plan)

@@ -11,6 +11,7 @@ from pydantic import BaseModel, Field
 
 import zkv
 from zkv.cli.main import run
+from zkv.client.documents.blocking import _run
 
 pytestmark = pytest.mark.cluster
 
@@ -148,3 +149,13 @@ def test_read_by_id_with_an_old_cache_is_refused(shelters: list[Shelter]) -> Non
         with pytest.raises(zkv.DocumentError, match="would miss it"):
             old.find_one({"id": 1})
     assert new.find_one({"id": 1}).banned
+
+
+@SHARED
+def test_migration_of_a_kind_skips_a_tag_that_only_the_collation_makes_equal(shelters: list[Shelter]) -> None:
+    cats, caseless = shelters[0].pets(Cat), {"collation": {"locale": "en", "strength": 2}}
+    _run(cats._scope, cats._scope.client_store().create_collection(cats._declared.namespace, caseless))
+    cats.raw.insert_many([{"name": "Tom", "kind": "cat"}, {"name": "Rex", "kind": "CAT"}])
+    cats.migration({"chip": None})(lambda document: document.update(chip=1))
+    shelters[0].app.migrate()
+    assert cats.raw.distinct("name", {"chip": 1}) == ["Tom"]

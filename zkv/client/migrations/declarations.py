@@ -144,7 +144,7 @@ class Declarations:
 
         migration = migration_of(filter, function, types, "utc" if model is None else model.mapping.times)
         if model is not None and model.mapping.tag not in migration.filter:  # else it says itself which kinds it means
-            migration = migration._replace(filter=model.mapping.of_own_kind(migration.filter))
+            migration = migration._replace(filter=model.mapping.of_exact_kind(migration.filter))
         new = _Registered(collection, migration, function)
         replaced = [place for place, old in enumerate(self._migrations) if new.replaces(old)]
         for place in reversed(replaced):

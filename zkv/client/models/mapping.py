@@ -1,12 +1,13 @@
 """Converts between models and documents, and refuses each write that a read would not return as it was given."""
 
+import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cached_property
 from typing import Any, Final, Generic, Literal, TypeVar, get_args
 from uuid import UUID, uuid4
 
-from bson import Binary, ObjectId
+from bson import Binary, ObjectId, Regex
 
 from zkv.client.models.building import builder, by_either_library, require_loadable
 from zkv.client.models.factories import has_unsteady_default
@@ -101,6 +102,12 @@ class ModelMapping(Generic[M]):
         if self.tag not in filter:
             return filter | own
         return filter if filter[self.tag] in self.kinds else filter | {"$and": [*filter.get("$and", ()), own]}
+
+    def of_exact_kind(self, filter: Document) -> Document:
+        """Do what `of_own_kind` does in any collation, which can make two tags equal but does not affect a pattern."""
+        query = self.of_own_kind(filter)
+        tags = [Regex(rf"^{re.escape(one)}\z") if isinstance(one, str) else one for one in self.kinds]
+        return query | {"$and": [*query.get("$and", ()), {self.tag: {"$in": tags}}]} if tags else query
 
     def declared(self, document: Document) -> Document:
         """Return a document without what the model does not declare."""

@@ -1,6 +1,5 @@
 """The methods of a typed collection, as generators that both clients run. They convert for `CollectionMethods`."""
 
-import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from copy import copy
@@ -9,7 +8,6 @@ from typing import Any, Final, Generic, TypeVar
 
 from bson.binary import STANDARD
 from bson.codec_options import CodecOptions, DatetimeConversion
-from bson.regex import Regex
 
 from zkv.client.documents.blocking import Scope, TakesMigrations
 from zkv.client.documents.declared_models import CollectionModels
@@ -406,13 +404,9 @@ class ModelMethods(Generic[M]):
         return query if mapping.tag is None else self._of_own_kind(query, collation)
 
     def _of_own_kind(self, query: Document, collation: CollationSpec) -> Document:
-        """Limit a query to the model's kind. A collation can make two tags equal, but does not apply to a pattern."""
         mapping, known = self._mapping, self._store.cached(self._namespace)
-        query = mapping.of_own_kind(query)
-        if not mapping.kinds or (collation is None and known is not None and known.collation is None):
-            return query
-        tags = [Regex(rf"^{re.escape(one)}\z") if isinstance(one, str) else one for one in mapping.kinds]
-        return query | {"$and": [*query.get("$and", ()), {mapping.tag: {"$in": tags}}]}
+        is_plain = collation is None and known is not None and known.collation is None
+        return mapping.of_own_kind(query) if is_plain else mapping.of_exact_kind(query)
 
     def _order(self, sort: SortSpec | None) -> dict[str, int]:
         if sort is None:

@@ -12,6 +12,7 @@ import msgspec
 
 from zkv.client.aio import AsyncClient
 from zkv.client.transactions.aio import AsyncTransaction
+from zkv.client.transactions.plain_writes import outside_transaction
 from zkv.errors import InvalidRequest, NoSuchTable
 from zkv.gateway.http import limits
 from zkv.gateway.http.call import Call
@@ -100,7 +101,8 @@ async def earlier_response(call: Call, client: AsyncClient, txn: AsyncTransactio
     try:
         values = await txn.mget(keys, table=REQUESTS_TABLE)
     except NoSuchTable:
-        await client.create_table(REQUESTS_TABLE, if_not_exists=True)
+        with outside_transaction():
+            await client.create_table(REQUESTS_TABLE, if_not_exists=True)
         values = await txn.mget(keys, table=REQUESTS_TABLE)
     for stored in filter(None, map(_decoded, reversed(values.values()))):
         if stored.user not in (user, ""):

@@ -86,6 +86,7 @@ _CALLED: Final = (
     *("transactions/blocking.py", "transactions/aio.py", "core/client/transactions/writes.py"),
     *("client/pipeline.py", "client/transactions/same_cluster.py", "client/transactions/plain_writes.py"),
     "client/thread_context.py",
+    "client/migrations/lost_rules.py",  # its error inherits from a class that is not compiled
     *(f"zkv/client/tasks/{name}.py" for name in ("decorators", "definitions", "handles", "running_job", "task")),
     *("client/tasks/tracing.py", "client/tasks/unset_fields.py", "client/queues/job_log.py"),
     *("client/tables.py", "client/tables/blocking.py", "client/queues/blocking.py"),

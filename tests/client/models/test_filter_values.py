@@ -117,6 +117,15 @@ def test_value_that_its_field_never_has_is_refused(tickets: Any) -> None:
         tickets.update_many({"title": {"$in": [None, "a"]}}, {"$set": {"title": "b"}})
 
 
+def test_operator_of_arrays_is_refused_on_another_field(tickets: Any) -> None:
+    for filter in ({"number": {"$size": 1}}, {"first": {"$elemMatch": {"count": 1}}}, {"lines.count": {"$size": 1}}):
+        with pytest.raises(zkv.CodecError, match="is no array"):
+            tickets.count_documents(filter)
+    assert found(tickets, {"sizes": {"$size": 2}}) == [0, 1, 2]
+    pipeline = [{"$project": {"counts": "$lines.count"}}, {"$match": {"counts": {"$size": 1}}}]
+    assert len(tickets.aggregate(pipeline).to_list()) == 3
+
+
 def test_numbers_and_bounds_stay_as_they_are(tickets: Any) -> None:
     assert found(tickets, {"number": {"$gt": 0.5, "$lt": Decimal("1.5")}}) == [1]
     assert found(tickets, {"number": 1.5}) == []

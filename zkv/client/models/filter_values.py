@@ -136,6 +136,12 @@ def _from_text(text: str, kind: Any, place: str, is_bound: bool) -> Any:
     return value
 
 
+def can_be_array(shape: Shape) -> bool:
+    """Whether a field can be stored as an array, as far as its annotation tells."""
+    kinds = [kind for kind, _ in shape.options if kind is not Literal]
+    return not shape.options or bool(shape.items.options) or any(_takes(kind, []) for kind in kinds)
+
+
 def can_be_none(shape: Shape, names: Sequence[str]) -> bool:
     """Whether a test for None can match at this path within a shape, because a value there can be None or missing."""
     if not shape.options or shape.allows_none or shape.items.allows_none:

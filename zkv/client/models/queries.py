@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from bson import Regex
 
-from zkv.client.models.filter_values import ARRAYS, UNCHECKED, can_be_none, readings
+from zkv.client.models.filter_values import ARRAYS, UNCHECKED, can_be_array, can_be_none, readings
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import ANY, Refused, Shape, fields_in, is_model
 from zkv.client.models.stored_tests import LOGICAL
@@ -164,6 +164,8 @@ class Translation:
             return [found for one in operand for found in self._readings(one, shape, place)]
         if operator == "$not":
             return self._condition(operand, shape, place)
+        if operator in ("$elemMatch", "$size") and not can_be_array(shape):
+            raise Refused(f"{place} is no array, so {operator} would match nothing", f"correct the filter; {UNCHECKED}")
         if operator == "$elemMatch":
             return self._item_condition(operand, shape.items, place)
         if operator == "$regex":

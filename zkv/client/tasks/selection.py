@@ -27,7 +27,7 @@ class _Selection:
     """The base of JobSelection and AsyncJobSelection. It keeps the tenant in which it was made."""
 
     def __init__(
-        self, app: AppTasks, task: str | None, state: str | None, queue: str | None, all_tenants: bool | None
+        self, app: AppTasks, task: str | None, state: str | None, queue: str | None, all_tenants: bool | None = None
     ) -> None:
         for name in task, queue:
             if not isinstance(name, str | None):

@@ -10,6 +10,7 @@ import pytest
 
 from tests.growth.cluster import CountedCluster, pass_time
 from tests.growth.meters import ROWS
+from zkv.core.apps.memoize.groupings import is_grouping_key
 from zkv.core.formats import apps
 from zkv.lab.links import HostLink
 
@@ -79,14 +80,14 @@ def test_invalidating_100_000_results_is_one_write(cluster: CountedCluster) -> N
     cluster.run(check())
 
 
-def test_hit_takes_one_round_trip_and_miss_three(cluster: CountedCluster) -> None:
+def test_hit_takes_one_round_trip_and_miss_four(cluster: CountedCluster) -> None:
     async def main() -> None:
         await site.page("acme", 0)
         assert await site.cost(site.page("acme", 0)) == (1, 1)
-        assert await site.cost(site.page("acme", 1)) == (3, 3)
+        assert await site.cost(site.page("acme", 1)) == (4, 4)
         await site.page.invalidate_all()
-        assert await site.cost(site.page("acme", 0)) == (4, 3)
-        assert await site.cost(site.page("acme", 1)) == (3, 3)
+        assert await site.cost(site.page("acme", 0)) == (5, 4)
+        assert await site.cost(site.page("acme", 1)) == (4, 4)
 
     site = Site(cluster)
     cluster.run(main())
@@ -171,7 +172,7 @@ def test_generations_outlast_their_results_and_then_expire(cluster: CountedClust
             assert site.computed == number + 1
         await site.page.invalidate_group("unused")
         await pass_time(10)
-        assert [row async for row in site.client.scan(table=apps.TABLE)] == []
+        assert [is_grouping_key(key) async for key, _ in site.client.scan(table=apps.TABLE)] == [True]
 
     site = Site(cluster, ttl_s=2)
     cluster.run(main())
@@ -191,14 +192,17 @@ def test_full_app_invalidates_and_computes(cluster: CountedCluster) -> None:
 
 
 @pytest.mark.parametrize("group", [None, True])
-def test_programs_with_other_groups_share_invalidations_but_no_results(cluster: CountedCluster, group: object) -> None:
+def test_programs_with_other_groups_share_invalidations(cluster: CountedCluster, group: object) -> None:
     async def main() -> None:
-        for function in (other, site.page, other, site.page):
+        for function in (other, site.page, other):
+            await function("acme", 0)
+        for first, second in ((other, site.page), (site.page, other)):
             site.state += 1
-            assert await function("acme", 0) == site.state
-        site.state = 9
-        await other.invalidate("acme", 0)
-        assert await site.page("acme", 0) == 9
+            await site.page.invalidate_group("acme")
+            assert [await first("acme", 0), await second("acme", 0)] == [site.state] * 2
+            site.state += 1
+            await first.invalidate("acme", 0)
+            assert [await second("acme", 0), await first("acme", 0)] == [site.state] * 2
 
     site = Site(cluster)
     other = site.owner.memoize(ttl_s=600, name="page", group=group, ignore=["pause_s"])(site.render)

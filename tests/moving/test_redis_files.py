@@ -60,7 +60,8 @@ def test_a_file_is_imported_compared_and_exported(cluster, imported, tmp_path, m
         Record(1, b"many", Items(HashValue, [fields])),
     ]
     expired = [Record(1, b"expired", b"v", 5), Record(1, b"no fields", Items(HashValue, [[(b"f", b"v", 5)]]))]
-    library = LIBRARY.replace(b"moved", b"my-lib")  # an export of zkv can have a name that FUNCTION LOAD refuses
+    # An export of zkv can have a name that FUNCTION LOAD refuses. Other tests of this cluster load the function `one`.
+    library = LIBRARY.replace(b"moved", b"my-lib").replace(b"'one'", b"'other'")
     path = saved(tmp_path / "dump.rdb", [*records, *expired], [library])
     assert imported(path, "--verify")[1]["different"] == len(records) + 1
     code, report = imported(path)

@@ -12,7 +12,8 @@ TOGETHER = (1_000, 1_002)  # these jobs have one key, and each waits until the o
 
 
 def meet(number: int) -> None:
-    app.client.put(f"running/{number}", b"1")
+    with zkv.outside_transaction():
+        app.client.put(f"running/{number}", b"1")
     wait_until(lambda: all(app.client.get(f"running/{one}") for one in TOGETHER), "the other job")
 
 

@@ -63,7 +63,7 @@ class Moment(NamedTuple):
     tenant_id: str = ""
 
     def bind(self, tenant: Tenant) -> None:
-        """Bind this use of the scope's tenant. Raises NoSuchTenant if that is absent, or the use has had another one."""
+        """Bind this use of the scope's tenant. Raises NoSuchTenant if it is absent, or the use has had another."""
         if not self.tenant_id or not tenant.admits(self.tenant_id):
             raise tenant.missing(is_replaced=bool(self.tenant_id))
         tenant.bind(self.tenant_id)

@@ -1,0 +1,1 @@
+"""Runs reports in SQL with DuckDB, on a copy of collections in the caller's process."""

@@ -1,4 +1,4 @@
-"""`zkv restore --replace` changes nothing before its switch. If it must drop first, a failure names the lost tables."""
+"""`zkv restore --replace` changes nothing before its switch. If it cannot keep the old rows so long, it refuses."""
 
 import os
 import shutil
@@ -59,7 +59,7 @@ def client(cluster: Cluster) -> Iterator[zkv.Client]:
 
 
 @pytest.fixture
-def _drops_first(monkeypatch: pytest.MonkeyPatch) -> None:
+def _no_staging(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(StagedTables, "why_impossible", lambda _: "an old process")
 
 
@@ -223,8 +223,11 @@ def test_disk_with_room_for_one_copy(small_disk: SmallDisk, tmp_path: Path, caps
                 assert run(["backup", *words]) == 0
             client.put(str(number), os.urandom(500_000))
         wait_until(stays_full, "the node reports its disk", within_s=20)
+        assert run(["restore", *words, "--replace"]) != 0
+        assert "run `zkv table drop` for default, and repeat" in capsys.readouterr().err
+        assert sum(1 for _ in client.scan()) == 140
+        assert run(["table", "drop", "default", "--yes", "--address", cluster.address]) == 0
         assert run(["restore", *words, "--replace"]) == 0
-        assert "the old tables are dropped first" in capsys.readouterr().err
         assert sum(1 for _ in client.scan()) == 50
 
 
@@ -264,9 +267,27 @@ def test_failure_before_the_switch_changes_nothing(
     assert [quota for quota, _ in client.ask(admin.quotas()).result().tables] == [Quota("east", 5_000)]
 
 
-@pytest.mark.usefixtures("_drops_first")
+def test_name_without_room_for_a_staged_table_is_refused_until_the_tables_are_empty(
+    cluster: Cluster, client: zkv.Client, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    name, words = "x" * 47, [str(tmp_path / "a.zkv"), "--address", cluster.address]
+    client.create_table(name)
+    client.mput(SAVED, table=name)
+    assert run(["backup", *words, "-t", name, "-t", "default"]) == 0
+    client.mput(OLD, table=name)
+    assert run(["restore", *words, "--replace"]) != 0
+    error = capsys.readouterr().err
+    assert ("is too long" in error, f"`zkv table drop` for {name}, and repeat" in error) == (True, True)
+    assert dict(client.scan(table=name)) == SAVED | OLD
+    client.drop_table(name)
+    assert run(["restore", *words, "--replace"]) == 0, "the empty table `default` is no obstacle"
+    with cluster.client() as other:
+        assert dict(other.scan(table=name)) == SAVED
+    client.drop_table(name)
+
+
 @pytest.mark.parametrize("fault", ["damaged", "unreadable"])
-def test_source_that_fails_after_the_drop(
+def test_source_that_fails_during_the_load(
     cluster: Cluster,
     client: zkv.Client,
     tmp_path: Path,
@@ -287,13 +308,13 @@ def test_source_that_fails_after_the_drop(
         patch.setattr(Restore, "prepare_tables", prepare_and_fail)
         assert run(words) != 0
     error = capsys.readouterr().err
-    assert "these tables were dropped, and are incomplete: east, redis-1; the same command" in error
-    assert (words[1] in error, "nothing was written" in error, "None" in error) == (True, False, False)
+    assert "no table was changed; the same command" in error
+    assert (words[1] in error, "None" in error, contents(client)) == (True, False, [OLD, OLD])
     assert run(restore_words(tmp_path, cluster.address)) == 0
     assert contents(client) == [SAVED, SAVED]
 
 
-@pytest.mark.usefixtures("_drops_first")
+@pytest.mark.usefixtures("_no_staging")
 def test_failure_after_rows_in_new_tables_does_not_say_that_nothing_was_written(
     cluster: Cluster, client: zkv.Client, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -90,9 +90,7 @@ def test_redis_key_across_a_cut_keeps_its_pages(cluster: Cluster, client: zkv.Cl
 
 
 @pytest.mark.usefixtures("_sweeps")
-def test_point_keeps_the_new_pages_of_a_renamed_redis_key(
-    cluster: Cluster, client: zkv.Client, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_point_keeps_the_new_pages_of_a_renamed_redis_key(cluster: Cluster, client: zkv.Client, tmp_path: Path) -> None:
     with redis.Redis.from_url(cluster.redis_url, db=3) as three:
         three.rpush("first", *ITEMS)
         three.rename("first", "list")
@@ -105,8 +103,6 @@ def test_point_keeps_the_new_pages_of_a_renamed_redis_key(
         client.drop_table("redis-3")
         assert command(cluster, "restore", tmp_path, "--to", "latest", "-t", "redis-3") == 0
         assert [three.lrange("list", 0, -1) == ITEMS + ITEMS[:20]] == [True]
-        assert command(cluster, "restore", tmp_path, "-t", "redis-3", "--as", "redis-4") == 0
-        assert "only the full backup; --to has its changes until 20" in capsys.readouterr().err
         three.flushall()
 
 

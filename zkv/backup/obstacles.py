@@ -1,7 +1,6 @@
-"""The checks that a restore makes before it drops a table.
+"""The checks that a restore makes before it writes.
 
-A restore that fails after the drop has destroyed the old rows without replacing them. So each function here looks for
-one foreseeable cause of such a failure, and raises a ZkvError if it finds that cause.
+Each function looks for one foreseeable cause of a late failure, and raises a ZkvError if it finds that cause.
 """
 
 import time

@@ -18,8 +18,9 @@ from zkv.backup.interruptions import check_interruption
 from zkv.backup.locations import Location
 from zkv.backup.names import backup_of_log, named
 from zkv.backup.owners.duties import Note, check_choice
-from zkv.backup.owners.inventory import Inventory
+from zkv.backup.owners.inventory import Inventory, is_known
 from zkv.backup.points.stored import PointArchive, timeline_of, verify_log
+from zkv.backup.points.timeline import NO_PARENT, shown_time
 from zkv.errors import InvalidRequest
 
 
@@ -93,6 +94,23 @@ class Choice:
         if self._cluster is None:
             check_choice(self._location, archive, archive.point.base, archive.point.time_ms, note)
         return archive
+
+    def require_no_later_point(self, archive: Archive) -> None:
+        """Raise InvalidRequest if a restore of this backup would leave out a point of its cluster, in any log.
+
+        A point that lacks a file counts too, because only the operator may decide to do without it.
+        """
+        name, found = name_of(archive), Inventory(self._location)
+        cluster = found.clusters.get(name, "")
+        points = timeline_of(self._location, ignored=found.ignored_by(cluster) if is_known(cluster) else ()).points
+        backup = named(name)
+        assert backup is not None
+        first = next((one for one in points if one.base == name and one.parent == NO_PARENT), None)
+        saved_ms = backup.created_s * 1_000 if first is None else first.time_ms
+        if later := [one for one in points if one.time_ms >= saved_ms and one != first]:
+            what = f"{self._location.address()} has points after its last full backup"
+            advice = f"add `--to latest`, or --to with a time; for the full backup alone, give {archive.name}"
+            raise InvalidRequest(f"{what}, until {shown_time(later[-1].time_ms)}", advice=advice)
 
     def verify_later_point(self, verified: Archive) -> None:
         """Verify the latest point, unless it is older than the newest backup, which `verify_archive` has accepted.

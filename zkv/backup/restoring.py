@@ -22,7 +22,7 @@ from zkv.backup.format import (
     Rows,
     rows_in,
 )
-from zkv.backup.gateway_reports import describes_gateway, keeping_reports
+from zkv.backup.gateway_reports import describes_gateway
 from zkv.backup.obstacles import TableSize
 from zkv.backup.page_order import PageOrder
 from zkv.backup.queues import RestoredQueues, pauses_for, saved_clocks
@@ -30,7 +30,7 @@ from zkv.backup.quotas import present_quotas, quotas_with_sizes, require_rights,
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.selection import Selection, tenant_in
 from zkv.backup.staging import StagedTables
-from zkv.backup.tables import create_table, raise_versions, require_admin, require_nodes, restored_version_floor
+from zkv.backup.tables import create_table, raise_versions, require_nodes, restored_version_floor
 from zkv.backup.tenant_writer import ChosenTenant, TenantWriter
 from zkv.backup.users import has_users, restore_access
 from zkv.client.documents import blocking as documents
@@ -54,7 +54,7 @@ from zkv.documents.store.operations.restores import (
     restore_catalogue,
     rows_to_restore,
 )
-from zkv.errors import AccessDeniedError, NoSuchTable, OutOfDiskSpace, TableExists, ZkvError
+from zkv.errors import AccessDeniedError, NoSuchTable, NotPossible, OutOfDiskSpace, TableExists, ZkvError
 from zkv.monitoring import gateways
 from zkv.net import machine
 from zkv.net.machine import now_ms
@@ -152,14 +152,6 @@ def _needs_rows(table: ArchivedTable) -> bool:
     return table.name == DOCUMENTS or table.delimiter == DELIMITER
 
 
-def check_rows(archive: Archive, report: Report) -> None:
-    """Decode all rows, also those of which `check` has verified only the checksums. Raises InvalidRequest."""
-    rows = 0
-    for piece in archive.read()[1]:
-        rows += rows_in(piece)
-        report(rows)
-
-
 class Restore:
     """One restore of a checked backup into a cluster.
 
@@ -167,9 +159,8 @@ class Restore:
     `replace`, or an error of `obstacles`. Then the caller runs `restore_users`, and in the block of `running` first
     `prepare_tables` and then `write`.
 
-    With `replace`, the rows go to staged tables, which replace the present ones at the end. If that is impossible,
-    `why_drops_first` has the reason, and the old tables are dropped before the first row is written. Everything that
-    can be refused then comes before the first drop, and a later error says which tables are lost.
+    With `replace`, the rows go to staged tables, which replace the present ones at the end. If that is impossible, it
+    fills only new and empty tables, or else raises NotPossible.
 
     `replaced` names the tables, apps, tenants and collections that will lose their rows. `skipped` names the tables
     whose saved quotas will not be set.
@@ -198,14 +189,12 @@ class Restore:
         ]
         require_nodes(client, [one for one in checked.tables.values() if one.name not in self._usable], timeout_s)
         self.skipped = [quota.name for quota in checked.quotas if quota not in self._quotas]
-        self._lost: dict[str, None] = {}  # the tables that it can have dropped
         self._has_written = False
         self._large: list[ArchivedRow] = []  # the rows of documents that wait for their pieces
         self._sizes = {table: checked.sizes[table.name] for table in checked.tables.values()}
         self._staged: StagedTables | None = None
         self._leftovers: list[str] = []  # staged by earlier restores
         self._has_restored_users = False
-        self.why_drops_first = ""
         self._require_no_obstacles()
         if replace and checked.tables:
             self._choose_way(StagedTables(client, list(self._sizes), timeout_s))
@@ -224,15 +213,21 @@ class Restore:
             obstacles.require_room_for_collections(quotas_with_sizes(client, self._timeout_s), size)
 
     def _choose_way(self, staged: StagedTables) -> None:
-        """Use the staged tables if possible. Raises NotPossible if the rows would not even fit after a drop."""
+        """Use the staged tables if possible. Raises NotPossible if the rows could only be written after a drop."""
         why, self._leftovers = staged.why_impossible(), staged.leftovers()
+        advice = "restore the other tables with --table" if why else "free disk space or add nodes"
         if self._dropped:
             disks = self._client.shard_map(), obstacles.node_statuses(self._client), self._sizes
             obstacles.require_disk_space(*disks, [*self._dropped, *self._leftovers])
-            if obstacles.missing_bytes(*disks, self._leftovers):
+            if not why and obstacles.missing_bytes(*disks, self._leftovers):
                 why = "the disks lack the space for both the old and the restored rows"
-            self.why_drops_first = why
-        self._staged = None if why else staged
+        if not why:
+            self._staged = staged
+            return
+        self._usable = {table.name for table in self._sizes if table.name in self._dropped and self._is_usable(table)}
+        if names := ", ".join([name for name in self._dropped if name not in self._usable]):
+            advice += f", or give up the old rows: run `zkv table drop` for {names}, and repeat the command"
+            raise NotPossible(f"the old tables cannot stay until the new ones are complete: {why}", advice=advice)
 
     def restore_users(self) -> None:
         """Restore the users and roles, unless they can wait for the switch.
@@ -268,30 +263,15 @@ class Restore:
             obstacles.await_disk_space(self._client, self._sizes, self._timeout_s)
 
     def _prepare_in_place(self, floor: int) -> None:
-        """Create the missing tables, and drop and recreate the replaced ones.
-
-        Without `replace`, an existing empty table is used as it is. This also lifts the limits of the quotas to be
-        restored, and writes the clocks of queues.
-        """
-        replaced = [table for table in self._checked.tables.values() if table.name in self._dropped]
-        for table in replaced:
-            require_admin(self._client, table, self._timeout_s)
-        if replaced:
-            require_writable(self._client, self._checked.collections)
+        """Create the missing tables, lift the limits of the quotas to be restored, and write the clocks of queues."""
         with self.begun():
             for name in self._leftovers:
                 with suppress(NoSuchTable):
                     self._client.drop_table(name, timeout_s=self._timeout_s)
             for table in self._checked.tables.values():
-                if table.name not in self._dropped and table.name not in self._usable:
-                    self._create(table)  # first, so that a refusal loses no rows
-            restore_quotas(self._client, self._quotas, with_limits=False)  # likewise
-            for table in replaced:
-                with keeping_reports(self._client, [table.name]):
-                    self._drop(table)
+                if table.name not in self._usable:
                     self._create(table)
-            if replaced:
-                obstacles.await_disk_space(self._client, self._sizes, self._timeout_s)
+            restore_quotas(self._client, self._quotas, with_limits=False)
             for table in self._checked.tables.values():
                 self._start_queue_clocks(table)
                 raise_versions(self._client, table.name, floor, self._timeout_s)
@@ -412,8 +392,6 @@ class Restore:
         state = "no table was dropped, but the restore is incomplete"
         if self._staged is not None:
             state = self._staged_state(self._staged)
-        elif self._lost:
-            state = f"these tables were dropped, and are incomplete: {', '.join(self._lost)}"
         if self._checked.apps:
             state += "; the apps can lack collections and jobs"
         return f"{state}; the same command with --replace and the backup {self._checked.source} completes the restore"
@@ -499,7 +477,7 @@ class Restore:
         except ZkvError as error:
             staged = self._staged
             if staged is None or (self._checked.apps and self._has_written):
-                stated = error.with_effect("unknown" if self._lost or self._has_written else error.effect)
+                stated = error.with_effect("unknown" if self._has_written else error.effect)
             else:
                 stated = error.with_effect(
                     "unknown" if staged.may_have_switched or self._has_restored_users else "none"
@@ -516,34 +494,17 @@ class Restore:
         """Create a table, or accept an empty table with the same partitioner and delimiter.
 
         A gateway may have created the table meanwhile, and a new cluster creates its default table after some seconds.
-        With `replace`, such a table is dropped if it cannot be used.
         """
-        end_s = time.monotonic() + self._timeout_s
-        while True:
-            try:
-                create_table(self._client, table, self._timeout_s)
-            except TableExists:
-                if self._is_usable(table):
-                    return
-                if not self._replace or time.monotonic() > end_s:
-                    raise
-            else:
-                return
-            self._drop(table)
+        try:
+            create_table(self._client, table, self._timeout_s)
+        except TableExists:
+            if not self._is_usable(table):
+                raise
 
     def _start_queue_clocks(self, table: ArchivedTable) -> None:
         clocks = self._checked.clocks[table.name]
         self._has_written |= bool(clocks)
         self._queues.start_clocks(table.name, clocks)
-
-    def _drop(self, table: ArchivedTable) -> None:
-        before, self._lost = self._lost, self._lost | {table.name: None}
-        try:
-            with suppress(NoSuchTable):
-                self._client.drop_table(table.name, timeout_s=self._timeout_s)
-        except ZkvError as error:
-            self._lost = before if error.effect == "none" else self._lost
-            raise
 
     def _is_usable(self, table: ArchivedTable) -> bool:
         """Return whether the existing table is empty and has the saved partitioner and delimiter.

@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Sequence
-from contextlib import suppress
 from secrets import randbits
 
 import zkv
@@ -19,7 +18,7 @@ from zkv.core.shard.recovery import COUNTER_STEP
 from zkv.core.shardmap.key_groups import group_start
 from zkv.core.shardmap.messages import Partitioner, TableInfo
 from zkv.core.shardmap.slots import key_at
-from zkv.errors import TableExists, Unavailable
+from zkv.errors import Unavailable
 
 _VERSIONS_PER_S = 100_000  # more than one shard gives
 _POLL_S = 0.1
@@ -57,15 +56,6 @@ def require_nodes(client: zkv.Client, tables: Sequence[ArchivedTable], timeout_s
                 what = f"the table {table.name} has {table.replicas} replicas, but only {up} nodes accept replicas"
                 raise Unavailable(what, advice="start or add nodes", effect="none")
             time.sleep(_POLL_S)
-
-
-def require_admin(client: zkv.Client, table: ArchivedTable, timeout_s: float) -> None:
-    """Raise AccessDeniedError unless the client may drop this existing table.
-
-    The check tries to create the table, which needs the same right but changes nothing.
-    """
-    with suppress(TableExists):
-        create_table(client, table, timeout_s)
 
 
 def create_table(client: zkv.Client, table: ArchivedTable, timeout_s: float) -> None:

@@ -12,7 +12,6 @@ from typing import Annotated, Any, Final
 import typer
 
 from zkv import limits
-from zkv.backup.archives import Archive
 from zkv.backup.encryption import Keys, load_keys
 from zkv.backup.interruptions import interrupted_when
 from zkv.backup.last_success import reporting_failure
@@ -21,7 +20,6 @@ from zkv.backup.points.follower import Follower, Settings
 from zkv.backup.points.segment import Point
 from zkv.backup.points.stored import timeline_of
 from zkv.backup.points.timeline import NO_PARENT, Timeline, shown_time
-from zkv.backup.restorable import name_of
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
 from zkv.cli.render import note, print_json
@@ -92,12 +90,6 @@ def _print_point(point: Point) -> None:
         {"point": shown_time(name.time_ms), "file": name.file, "full": name.parent == NO_PARENT, "whole_shards": whole}
     )
     sys.stdout.flush()
-
-
-def note_later_points(location: Location, archive: Archive) -> None:
-    """Warn if a restore from a location without `--to` leaves out the later points of a continuous backup."""
-    if points := timeline_of(location, name_of(archive)).restorable[1:]:
-        note(f"zkv: this restores only the full backup; --to has its changes until {shown_time(points[-1].time_ms)}")
 
 
 def show_ranges(timeline: Timeline) -> None:

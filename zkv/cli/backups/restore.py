@@ -14,13 +14,12 @@ from zkv.backup.locations import Location
 from zkv.backup.names import named
 from zkv.backup.owners.duties import after_restore
 from zkv.backup.owners.marks import cluster_name
-from zkv.backup.restoring import Checked, Restore, check, check_rows
+from zkv.backup.restoring import Checked, Restore, check
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.selection import Selection
 from zkv.backup.tuned_settings import restore_settings
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
-from zkv.cli.backups.backup_points import note_later_points
 from zkv.cli.backups.sources import ClusterOption, Source, SourceArgument, ToOption
 from zkv.cli.file_progress import progress
 from zkv.cli.interrupts import InterruptFlag
@@ -69,11 +68,11 @@ def restore(
     """Create the users, roles and tables of a backup, with all rows.
 
     The whole backup is checked first. The cluster may serve other tables meanwhile. Tables that exist and have rows are
-    refused without --replace, which asks on a terminal. It keeps the old rows until the new ones are complete, or says
-    beforehand why it cannot. After an interruption, repeat the command with --replace.
+    refused without --replace, which asks on a terminal. It keeps the old rows until the new ones are complete. After an
+    interruption, repeat the command with --replace. A location with points after its last full backup needs --to.
 
     Example: zkv restore monday.zkv
-    Example: zkv restore backups/ --table orders --as old-orders
+    Example: zkv restore backups/ --to latest --table orders --as old-orders
     Example: zkv restore backups/ --tenant billing/acme --to 14:05 --as acme-before
     Example (from a tenant): zkv restore monday.zkv --collection billing.invoices --tenant acme --as old.invoices
     """
@@ -86,8 +85,8 @@ def restore(
     backup = named(source.name)
     is_whole = selection.is_all and (not source.name or (backup is not None and not backup.series))
     with source.opened(to) as archive:
-        if source.location is not None and not source.name and to is None:
-            note_later_points(source.location, archive)
+        if source.choice is not None and to is None:
+            source.choice.require_no_later_point(archive)
         restore_archive(
             archive,
             selection,
@@ -130,10 +129,6 @@ def restore_archive(
         for saved in [one.collection for one in checked.all_collections]:
             for name in [index.name for index in saved.indexes if not index.is_ready]:
                 note(f"zkv: the index {name} of {saved.namespace} is not restored: it was still being built")
-        if job.why_drops_first:
-            note(f"zkv: the old tables are dropped first, and are lost if the restore fails: {job.why_drops_first}")
-            with progress("rows decoded", archive, archive.size) as report:
-                check_rows(archive, report)
         if replace and not yes:
             _confirm(job, checked)
         if settings:  # before the users, whose restore can take away this client's rights

@@ -10,7 +10,7 @@ import zkv
 
 async def open_cents_by_tenant() -> dict[str, int]:
     totals = {}
-    async for name in app.tenants:
+    for name in await app.tenants.names(held=False):  # without restored copies
         with app.tenant(name), suppress(zkv.NoSuchTenant):  # it was dropped meanwhile
             totals[name] = await open_cents()
     return totals

@@ -101,6 +101,14 @@ def test_held_jobs_are_released(app: zkv.App, command: Command) -> None:
     held = tenants.encode_record(tenants.Record("0" * tenants.ID_DIGITS, 0, holds_jobs=True))
     app.client.put(tenants.row_key("billing", "copy"), held, table=apps.TABLE)
     assert [one["name"] for one in listed(command) if one["holds_jobs"]] == ["copy"]
+
+    @app.task(per_tenant=True)
+    def send_mail() -> None: ...
+
+    with app.tenant("copy"):
+        send_mail.enqueue()
+    assert "held until `zkv tenants release-jobs billing TENANT`" in command("queues", "--app", "billing")
+    assert " held " in command("queues", "jobs", "--app", "billing", "--state", "held")
     assert command("tenants", "release-jobs", "billing", "copy") == ""
     assert "were not held" in command("tenants", "release-jobs", "billing", "copy")
     command("tenants", "release-jobs", "billing", "nobody", code=1)

@@ -59,14 +59,17 @@ class _Directory(Generic[C]):
     def _exists(self, name: TenantName) -> Steps[bool]:
         return directory.exists(Tenant(self._app, name_text(name)), self._buffer)
 
-    def _listed(self) -> Steps[list[directory.Listed]]:
+    def _names(self, held: bool | None) -> Steps[list[str]]:
+        if not isinstance(held, bool | None):
+            raise InvalidRequest(f"held must be True, False or None, not {held!r}")
         if self._buffer is not None:
             raise InvalidRequest("a transaction cannot list the tenants", advice="iterate over `app.tenants` before it")
-        return directory.listed(self._app)
+        listed = yield from directory.listed(self._app)
+        return [one.name for one in listed if held in (None, one.record.holds_jobs)]
 
 
 class Tenants(_Directory[AppConnection]):
-    """The tenants of an app. Iteration gives their names as texts, in their order."""
+    """The tenants of an app. Iteration gives the names of all as texts, in their order."""
 
     def create(self, name: TenantName) -> bool:
         """Create a tenant. Return False, and change nothing, if one has this name."""
@@ -87,6 +90,13 @@ class Tenants(_Directory[AppConnection]):
         """Return whether a tenant has this name."""
         return run(self._connection.ask, self._exists(name))
 
+    def names(self, *, held: bool | None = None) -> list[str]:
+        """Return the names of all tenants, in their order.
+
+        `held=False` leaves out those that hold their jobs, as restored copies do. `held=True` returns only those.
+        """
+        return run(self._connection.ask, self._names(held))
+
     def within(self, txn: Transaction) -> "Tenants":
         """Return the tenants in a transaction, which can create one and write into it."""
         return Tenants(self._app, self._connection, self._joined(txn, Transaction))
@@ -95,7 +105,7 @@ class Tenants(_Directory[AppConnection]):
         return self.exists(name)
 
     def __iter__(self) -> Iterator[str]:
-        return iter([one.name for one in run(self._connection.ask, self._listed())])
+        return iter(self.names())
 
 
 def _unawaited(tenants: "AsyncTenants", *_: object) -> list[str] | None:
@@ -120,9 +130,12 @@ class AsyncTenants(_Directory[AsyncAppConnection]):
     async def exists(self, name: TenantName) -> bool:
         return await run_async(self._connection.ask, self._exists(name))
 
+    async def names(self, *, held: bool | None = None) -> list[str]:
+        return await run_async(self._connection.ask, self._names(held))
+
     def within(self, txn: AsyncTransaction) -> "AsyncTenants":
         return AsyncTenants(self._app, self._connection, self._joined(txn, AsyncTransaction))
 
     async def __aiter__(self) -> AsyncIterator[str]:
-        for one in await run_async(self._connection.ask, self._listed()):
-            yield one.name
+        for name in await self.names():
+            yield name

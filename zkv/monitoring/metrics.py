@@ -50,6 +50,7 @@ def add_queues(metrics: Metrics, table: str, queues: Sequence[QueueStatus], *, i
             ("zkv_queue_length", "Ready, delayed and claimed jobs; estimated for a long queue.", queue.length),
             ("zkv_queue_oldest_job_seconds", "How long the oldest ready job has waited; 0 if none.", queue.oldest_s),
             ("zkv_queue_dead_letters", "Dead letters, counted up to 1,000.", queue.counts.dead),
+            ("zkv_queue_held_jobs", "Due jobs of restored copies, which the other metrics leave out.", queue.held),
         )
         for name, meaning, value in samples:
             if value is not None:

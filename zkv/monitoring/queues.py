@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from zkv.core.apps.queues.queue import QueueCounts, counts_of
 from zkv.core.apps.queues.rows import QueueRows, Record, Span, name_of
 from zkv.core.apps.queues.task_rows import TaskRows, rows_of
-from zkv.core.apps.tasks.listing import present_tenants, tenants_of
+from zkv.core.apps.tasks.listing import holding_tenants, present_tenants, tenants_of
 from zkv.core.apps.tasks.of_tenants.whole_queue import parts_of
 from zkv.core.apps.tasks.pauses import is_paused
 from zkv.core.client import operations as ops
@@ -25,7 +25,7 @@ from zkv.core.client.scan import Scan, ScanPage, ScanRow, encode_cursor
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.formats import apps, tenants
 from zkv.core.formats.queues import BODY, DELIMITER, LEASE, OF_QUEUE, OF_QUEUE_IF_EMPTY, prefix_of
-from zkv.core.formats.tasks import NONCE_BYTES, tenant_in
+from zkv.core.formats.tasks import CANCEL, NONCE_BYTES, tenant_in
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import CodecError, InvalidRequest, ValueReplaced
@@ -34,6 +34,7 @@ from zkv.limits import QUEUE_NAME_CHARACTERS_MAX
 _ROWS_PER_READ: Final = 100  # in the search for the next queue, or for the oldest job
 _COUNTED_MAX: Final = 1_000  # rows of each state, for a QueueStatus
 _TENANT_PAGES: Final = 4  # for the estimate of one partition
+_STATES: Final = (*QueueCounts._fields, "held")
 _ID: Final = re.compile(rb"[0-9a-f]{1,12}")  # its first digits; they also bound an estimate
 
 
@@ -41,17 +42,19 @@ class Counted(NamedTuple):
     """The jobs of a queue. `at_least` names the counts that have stopped at a limit.
 
     `ready_ms` is the earliest time of day from which one of the first jobs is ready, if any of them has such a time.
+    The due jobs of tenants that hold their jobs are `held`, and count for neither `counts` nor `ready_ms`.
     """
 
     counts: QueueCounts
     at_least: list[str]
     ready_ms: int | None
+    held: int
 
 
 class QueueStatus(NamedTuple):
-    """A queue's `length`, which is all jobs but the dead letters, and how long its oldest ready job has waited.
+    """A queue's `length`, which is all jobs but the dead and held ones, and how long its oldest ready job has waited.
 
-    `oldest_s` is 0 without a ready job, and None if it is unknown. `at_least` is as in Counted.
+    `oldest_s` is 0 without a ready job, and None if it is unknown. `at_least` and `held` are as in Counted.
     """
 
     name: str
@@ -62,11 +65,52 @@ class QueueStatus(NamedTuple):
     at_least: list[str]
     app: str = ""
     is_paused: bool = False
+    held: int = 0
 
 
 class _FirstRows(NamedTuple):
     rows: list[ScanRow]
     is_cut: bool
+
+
+class _HeldJobs:
+    """Counts the due jobs of the `tenants` of a partition that hold their jobs, and takes them out of what is read."""
+
+    def __init__(self, rows: QueueRows, most: int) -> None:
+        self._rows = rows
+        self._most = most
+        self.tenants: set[str] = set()
+        self.count = 0
+        self.is_cut = False
+
+    def others(self, found: list[ScanRow]) -> Steps[list[ScanRow]]:
+        """Return the records of the other tenants."""
+        if not self._rows.partition:
+            return found
+        records = {}
+        for row in found:
+            with suppress(CodecError):  # a row of another program, or the timer of a rate
+                records[row[0]] = self._rows.record(row)
+        self.tenants |= holding_tenants((yield from present_tenants(self._rows, tenants_of(records.values()))))
+        held = {key for key, record in records.items() if tenant_in(record.id) in self.tenants}
+        self.count += len(held)
+        return [row for row in found if row[0] not in held]
+
+    def first_others(self, section: Span) -> Steps[_FirstRows]:
+        """Read the first records of the other tenants, in a section whose keys continue with the ID of a tenant."""
+        start, others = section.start, list[ScanRow]()
+        while True:
+            found = yield from _first_rows(self._rows.table, Span(start, section.end), self._most - len(others))
+            others += yield from self.others(found.rows)
+            if not found.is_cut or not found.rows or others[-1:] == found.rows[-1:]:
+                return _FirstRows(others, found.is_cut)
+            self.is_cut, start = True, after_prefix(found.rows[-1][0][: len(section.start) + tenants.ID_DIGITS])
+
+    def without_cancelled(self, rows: TaskRows, cancels: list[ScanRow]) -> int:
+        """Stop counting the held jobs that these rows cancel, and return the number of the other rows."""
+        own = sum([key.startswith(tuple(rows.key(CANCEL, one) for one in self.tenants)) for key, _, _ in cancels])
+        self.count = max(self.count - own, 0)
+        return len(cancels) - own
 
 
 def find_queues(table: str, cursor: str | None, app: str = "") -> Steps[tuple[list[str], str | None]]:
@@ -108,8 +152,9 @@ def _count_parts(parts: Sequence[QueueRows], most: int) -> Steps[list[Counted]]:
 
 def _sum(found: Sequence[Counted]) -> Counted:
     counts = QueueCounts(*map(sum, zip(*[one.counts for one in found], strict=True)))
-    at_least = [state for state in counts._fields if any(state in one.at_least for one in found)]
-    return Counted(counts, at_least, min([one.ready_ms for one in found if one.ready_ms is not None], default=None))
+    at_least = [state for state in _STATES if any(state in one.at_least for one in found)]
+    ready_ms = min([one.ready_ms for one in found if one.ready_ms is not None], default=None)
+    return Counted(counts, at_least, ready_ms, sum([one.held for one in found]))
 
 
 def _count_part(rows: QueueRows, most: int) -> Steps[Counted]:
@@ -117,31 +162,34 @@ def _count_part(rows: QueueRows, most: int) -> Steps[Counted]:
     first_later = rows.timed_key((yield from rows.read_now_ms()) + 1)
     due = yield from _first_rows(rows.table, Span(rows.timed.start, first_later), most)
     later = yield from _first_rows(rows.table, Span(first_later, rows.timed.end), most)
-    ready = yield from _first_rows(rows.table, rows.ready, most)
-    held = yield from _first_rows(rows.table, rows.held, most)
+    held = _HeldJobs(rows, most)
+    ready = yield from held.first_others(rows.ready)
+    claimed = yield from _first_rows(rows.table, rows.held, most)
     dead = yield from _first_rows(rows.table, rows.dead, most)
-    leased, cancelled = (yield from rows.leased(held.rows)), 0
+    leased, cancelled = (yield from rows.leased(claimed.rows)), 0
     if isinstance(rows, TaskRows):
-        subqueues = yield from _first_rows(rows.table, rows.subqueues, most)
+        subqueues = yield from held.first_others(rows.subqueues)
         cancels = yield from _first_rows(rows.table, rows.cancels, 2 * most)
-        ready, cancelled = _FirstRows(ready.rows + subqueues.rows, ready.is_cut or subqueues.is_cut), len(cancels.rows)
+        ready = _FirstRows(ready.rows + subqueues.rows, ready.is_cut or subqueues.is_cut)
         due, later = _only_jobs(rows, due), _only_jobs(rows, later)
+        due = due._replace(rows=(yield from held.others(due.rows)))
+        cancelled = held.without_cancelled(rows, cancels.rows)
     counts = counts_of(
         ready=len(ready.rows) - cancelled,
         timed=len(due.rows) + len(later.rows),
         due=len(due.rows),
-        held=sum([not key.endswith(LEASE) for key, _, _ in held.rows]),
+        held=sum([not key.endswith(LEASE) for key, _, _ in claimed.rows]),
         leases=len(leased),
         dead=len(dead.rows),
     )
-    are_cut = (ready.is_cut or due.is_cut or held.is_cut, later.is_cut, held.is_cut, dead.is_cut)
-    at_least = [state for state, is_cut in zip(counts._fields, are_cut, strict=True) if is_cut]
-    free = [row for row in held.rows if row[0].removesuffix(LEASE) not in leased]
+    are_cut = (ready.is_cut or due.is_cut or claimed.is_cut, later.is_cut, claimed.is_cut, dead.is_cut, held.is_cut)
+    at_least = [state for state, is_cut in zip(_STATES, are_cut, strict=True) if is_cut]
+    free = [row for row in claimed.rows if row[0].removesuffix(LEASE) not in leased]
     if isinstance(rows, TaskRows) and cancelled:
         oldest = yield from _first_uncancelled(rows, _oldest_first(rows, [*free, *ready.rows, *due.rows]))
     else:
         oldest = next(iter(_oldest_first(rows, [*free, *ready.rows, *due.rows[:1]])), None)
-    return Counted(counts, at_least, None if oldest is None else oldest.ready_ms)
+    return Counted(counts, at_least, None if oldest is None else oldest.ready_ms, held.count)
 
 
 def read_status(table: str, name: str, wall_ms: int, app: str = "") -> Steps[QueueStatus]:
@@ -149,25 +197,26 @@ def read_status(table: str, name: str, wall_ms: int, app: str = "") -> Steps[Que
     rows = rows_of(table, name, app)
     parts = yield from parts_of(rows)
     found = yield from _count_parts(parts, _COUNTED_MAX)
-    counts, at_least, ready_ms = _sum(found)
+    counts, at_least, ready_ms, held = _sum(found)
     length = sum((yield from concurrently([*map(_length, parts, found)])))
-    is_estimated = any(state != "dead" for state in at_least)
+    is_estimated = any(state not in ("dead", "held") for state in at_least)
     has_unread_backlog = "ready" in at_least and "claimed" not in at_least  # all that were read can be cancelled
     oldest_s = None if counts.ready or has_unread_backlog else 0.0
     if ready_ms is not None:
         oldest_s = max(wall_ms - ready_ms, 0) / 1_000
     paused = isinstance(rows, TaskRows) and (yield from is_paused(rows))
-    return QueueStatus(name, length, is_estimated, oldest_s, counts, at_least, app, paused)
+    return QueueStatus(name, length, is_estimated, oldest_s, counts, at_least, app, paused, held)
 
 
 def _length(rows: QueueRows, counted: Counted) -> Steps[int]:
+    """The bodies give the estimate. They include those of held jobs, so beside very many of these there is none."""
     length, dead = sum(counted.counts) - counted.counts.dead, counted.counts.dead
-    if all(state == "dead" for state in counted.at_least):
+    if "held" in counted.at_least or all(state == "dead" for state in counted.at_least):
         return length
     estimate = _estimate_of_tenants if rows.partition else _estimate
     if "dead" in counted.at_least:
         dead = yield from estimate(rows.table, rows.dead.start)
-    return max(length, (yield from estimate(rows.table, rows.body_key(""))) - dead)
+    return max(length, (yield from estimate(rows.table, rows.body_key(""))) - dead - counted.held)
 
 
 def dead_records(rows: QueueRows, after: str | None, tenant_id: str = "") -> Steps[list[Record]]:

@@ -75,7 +75,7 @@ def queues(
     """List queues, workers and schedules, and manage jobs.
 
     `oldest` is how long the oldest ready job has waited. `~` marks an estimate, and `+` a count that stopped early.
-    `--table documents` lists the queues of all apps.
+    `held` has the due jobs of restored copies. `--table documents` lists the queues of all apps.
 
     Example: zkv queues --json
     Example: zkv queues --app shop
@@ -87,10 +87,13 @@ def queues(
         found = [
             run(client.ask, read_status(table, rows.name, wall_ms(), rows.app)) for rows in _find(client, table, of_app)
         ]
-    show_rows([*map(_fields if as_json else _cells, found)], as_json=as_json)
+    has_held = any(queue.held for queue in found)
+    show_rows([_fields(one) if as_json else _cells(one, has_held=has_held) for one in found], as_json=as_json)
     for queue in found:
         if queue.is_paused and not as_json:
             note(f"queue {queue.name} is paused until `zkv queues resume {queue.name} --app {queue.app}`")
+        if queue.held and not as_json:
+            note(f"queue {queue.name} has jobs that are held until `zkv tenants release-jobs {queue.app} TENANT`")
     if not found and not as_json:
         hint = "; the queues of an app need --app" if table == _TABLE else ""
         note(f"no queue of the app {of_app} has jobs" if of_app else f"no queue in table {table} has jobs{hint}")
@@ -278,7 +281,7 @@ def cancel(
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
 ) -> None:
-    """Cancel jobs that are queued, delayed or retrying. --all prompts for confirmation.
+    """Cancel jobs that are queued, held, delayed or retrying. --all prompts for confirmation.
 
     Example: zkv queues cancel tasks:default --app shop --all --task send_invoice
     """
@@ -434,19 +437,20 @@ def _fields(queue: QueueStatus) -> dict[str, object]:
     return {
         **first,
         **queue.counts._asdict(),
+        "held": queue.held,
         "at_least": queue.at_least,
         "oldest_s": queue.oldest_s,
         "paused": queue.is_paused,
     }
 
 
-def _cells(queue: QueueStatus) -> dict[str, object]:
-    counts = queue.counts._asdict()
+def _cells(queue: QueueStatus, *, has_held: bool) -> dict[str, object]:
+    counts = queue.counts._asdict() | ({"held": queue.held} if has_held else {})
     return {
         **_names(queue),
         "length": f"~{queue.length:,}" if queue.is_estimated else queue.length,
         **counts,
-        **{state: f"{counts[state]:,}+" for state in queue.at_least},
+        **{state: f"{counts[state]:,}+" for state in queue.at_least if state in counts},
         "oldest": human_duration(queue.oldest_s) if queue.oldest_s else None,
     }
 

@@ -1,4 +1,4 @@
-"""The handle of one job of a task: its status, its result, its cancellation, and its early start."""
+"""The handle of one job of a task: its status, its result, its cancellation, its early start, and its dead letter."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
@@ -112,6 +112,8 @@ class _Handle(ABC, Generic[R_co]):
         name, signature = f"job {self._id} of task {self._task.name}", self._task.signature
         self._was_queued |= self._is_new and self._transaction is not None and self._transaction.has_committed
         status = yield from self._with_jobs(lambda jobs: self._final_status(jobs, timeout_s), only_reads=True)
+        if status.state == "held":
+            raise Timeout(f"{name} is held", advice="`zkv tenants release-jobs` lets the jobs of its tenant run")
         if not status.has_ended:
             raise Timeout(f"{name} is still {status.state}", advice="wait again, and check that a worker runs its task")
         if status.state == "dead":
@@ -155,6 +157,10 @@ class JobHandle(_Handle[R_co]):
         """Queue a job that waits for its time or its retry. Returns False for a job in any other state."""
         return run(self._task.app.blocking().ask, self._change(_run_now))
 
+    def discard(self) -> bool:
+        """Delete the job's dead letter. Returns False for a job in any other state."""
+        return run(self._task.app.blocking().ask, self._change(StoredJob.discard))
+
 
 def _run_now(job: StoredJob) -> Steps[bool]:
     return job.run_now(wall_ms())
@@ -184,3 +190,7 @@ class AsyncJobHandle(_Handle[R_co]):
     @awaited_before_commit("job", _unawaited)
     async def run_now(self) -> bool:
         return await run_async(self._task.app.aio().ask, self._change(_run_now))
+
+    @awaited_before_commit("job", _unawaited)
+    async def discard(self) -> bool:
+        return await run_async(self._task.app.aio().ask, self._change(StoredJob.discard))

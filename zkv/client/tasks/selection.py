@@ -78,7 +78,7 @@ class JobSelection(_Selection):
                 yield from jobs
 
     def cancel(self, *, progress: JobProgress | None = None) -> int:
-        """Cancel the jobs that are queued, delayed or retrying."""
+        """Cancel the jobs that are queued, held, delayed or retrying."""
         return run(self._app.blocking().ask, self._change("cancel", progress))
 
     def run_now(self, *, progress: JobProgress | None = None) -> int:

@@ -136,13 +136,15 @@ class Queues:
     async def _counted(self, name: str) -> Shown:
         """Return a queue's name and its numbers of ready, delayed, claimed and dead jobs, as `Queue.counts` has them.
 
-        `at_least` names the counts that have stopped at the console's limit. A queue of tasks also has `is_paused`.
+        `at_least` names the counts that have stopped at the console's limit.
+        A queue of tasks also has `is_paused`, and the number of its `held` jobs.
         """
         rows = rows_of(self._table, name, app=self._app)
-        counts, at_least, _ = await run_async(self._client.ask, count_jobs(rows, limits.CONSOLE_COUNTED_JOBS_MAX))
+        counts, at_least, _, held = await run_async(self._client.ask, count_jobs(rows, limits.CONSOLE_COUNTED_JOBS_MAX))
         shown: Shown = {"queue": line_of(name.encode()), **counts._asdict(), "at_least": at_least}
         if isinstance(rows, TaskRows):
             shown["is_paused"] = await run_async(self._client.ask, is_paused(rows))
+            shown["held"] = held
         return shown
 
 

@@ -55,7 +55,9 @@ def test_each_state_is_listed_and_changed(site: TaskSite, task) -> None:
     cancelled, *ids["queued"] = site.enqueue(task, 3)
     site.do(site.jobs(task).cancel(cancelled))
 
-    assert {state: [job.id for job in listed(site, task=task.name, state=state)] for state in STATES} == ids
+    assert {state: [job.id for job in listed(site, task=task.name, state=state)] for state in STATES} == ids | {
+        "held": []
+    }
     assert listed(site, 1, task=task.name) == [job for job in listed(site, 2) if job.id not in other]
     assert [(job.attempts, job.error) for job in listed(site) if job.error] == [(1, "busy"), (1, "bad")]
     assert change(site, "run_now", state="delayed") == ids["delayed"]

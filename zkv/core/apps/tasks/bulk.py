@@ -20,7 +20,7 @@ from zkv.errors import InvalidRequest, OutOfDiskSpace, QuotaExceeded, ZkvError
 
 Action = Literal["cancel", "run_now", "requeue", "discard"]
 STATES_OF: Final[dict[Action, tuple[ListedState, ...]]] = {
-    "cancel": ("queued", "delayed", "retrying"),
+    "cancel": ("queued", "held", "delayed", "retrying"),
     "run_now": ("delayed", "retrying"),
     "requeue": ("dead",),
     "discard": ("dead",),

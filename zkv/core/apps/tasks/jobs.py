@@ -48,6 +48,7 @@ class Owner(NamedTuple):
 
     name: str = ""
     id: str = ""
+    holds_jobs: bool = False
 
 
 NO_OWNER: Final = Owner()
@@ -288,7 +289,8 @@ class TaskJobs:
 
     def job(self, id: str, transaction: TransactionBuffer | None = None) -> StoredJob:
         """Return the job with its own id, or with one of the caller's choice."""
-        return StoredJob(self._rows, self._owner.id + self._options.job_id(id), transaction)
+        owner = self._owner
+        return StoredJob(self._rows, owner.id + self._options.job_id(id), transaction, is_held=owner.holds_jobs)
 
     def status(self, id: str) -> Steps[JobStatus]:
         """Read the state of a job."""

@@ -25,7 +25,7 @@ from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import InvalidRequest
 
-ListedState = Literal["running", "delayed", "retrying", "queued", "dead"]
+ListedState = Literal["running", "delayed", "retrying", "queued", "held", "dead"]
 STATES: Final[tuple[ListedState, ...]] = get_args(ListedState)
 _SCANS_MAX: Final = 10  # for one page
 _CURSOR: Final = re.compile(r"([0-9])-((?:[0-9a-f]{2}){0,1024})")  # a section, and a key in it
@@ -42,14 +42,14 @@ class JobFilter(NamedTuple):
     tenant_id: str = ""
 
     def states(self) -> Sequence[ListedState]:
-        """Return the selected states. Raises InvalidRequest for an unknown one."""
+        """Return the selected states. "queued" includes "held". Raises InvalidRequest for an unknown one."""
         if self.state not in (None, *STATES):
             raise InvalidRequest(f"state must be one of {', '.join(STATES)}, not {self.state!r}")
-        return [state for state in STATES if self.state in (None, state)]
+        return [state for state in STATES if self.state in (None, state, "queued" if state == "held" else state)]
 
 
 class ListedJob(NamedTuple):
-    """A job that is unfinished, or a dead letter.
+    """A job that is unfinished, or a dead letter. A due job is "held" while its tenant holds its jobs.
 
     `due_at` is the time from which a waiting job can run, in seconds since 1970. `error` is that of the last attempt.
     `arguments` has JSON values by the names of the parameters, or is None if they are too long for a list.
@@ -142,6 +142,8 @@ def find_records(
     sections = yield from _sections(rows, task, tenant_id)
     if rereads:
         sections.append((_of_tenant(rows.ready, tenant_id), ["queued"]))
+    if rows.partition:
+        sections = [(span, [*some, "held"] if "queued" in some else some) for span, some in sections]
     place, position = _decode_cursor(cursor)
     found: list[Found] = []
     tag = _tag_of(rows, task).encode()
@@ -174,6 +176,11 @@ def present_tenants(rows: QueueRows, names: Mapping[str, str]) -> Steps[dict[str
         if value is not None and (record := tenants.decode_record(value)).id in names:
             present[record.id] = TenantRow(record, CheckVersion(key, version))
     return present
+
+
+def holding_tenants(present: Mapping[str, TenantRow]) -> set[str]:
+    """The IDs of those tenants that hold their jobs."""
+    return {tenant_id for tenant_id, row in present.items() if row.record.holds_jobs}
 
 
 def _tag_of(rows: QueueRows, task: str | None) -> str:
@@ -217,7 +224,12 @@ def _jobs_in(
             found.append(Found(row, record, state))
     if rows.partition:
         present = yield from present_tenants(rows, tenants_of([one.record for one in found]))
-        found = [one for one in found if tasks.tenant_in(one.record.id) in present]
+        holding = holding_tenants(present)
+        found = [
+            one._replace(state="held") if one.state == "queued" and tenant_id in holding else one
+            for one in found
+            if (tenant_id := tasks.tenant_in(one.record.id)) in present
+        ]
     if not found or "dead" in possible:
         return found
     assert isinstance(rows, TaskRows)

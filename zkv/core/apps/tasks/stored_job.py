@@ -1,4 +1,4 @@
-"""One job by its id: its status, its cancellation and its early start, at once or in a transaction (rule 83)."""
+"""One job by its id: its status, cancellation, early start and discarding, at once or in a transaction (rule 83)."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -17,15 +17,15 @@ from zkv.core.shard.atomic_batch import ANY_VERSION, Append, AtomicOperation, Ch
 from zkv.core.shard.commands import Delete, Increment, Put
 from zkv.errors import ValueReplaced
 
-State = Literal["queued", "delayed", "running", "done", "dead", "cancelled", "absent"]
+State = Literal["queued", "held", "delayed", "running", "done", "dead", "cancelled", "absent"]
 _REFUSED: Final = "the job has finished, but a full table or disk has refused its result"
 
 
 class JobStatus(NamedTuple):
     """What is stored of a job. It is "absent" without a result, after its result has expired, or if it never existed.
 
-    `attempts` is 0 for a job that is queued, cancelled or absent. A dead job has the `error` of its last attempt.
-    A job that is delayed for its retry has the beginning of that text.
+    `attempts` is 0 for a job that is queued, held, cancelled or absent. A dead job has the `error` of its last attempt.
+    A job that is delayed for its retry has the beginning of that text. A due job of a restored copy is "held".
     """
 
     state: State
@@ -37,7 +37,7 @@ class JobStatus(NamedTuple):
     @property
     def has_ended(self) -> bool:
         """Whether no worker will run the job."""
-        return self.state not in ("queued", "delayed", "running")
+        return self.state not in ("queued", "held", "delayed", "running")
 
 
 def cancellation(rows: TaskRows, row: ScanRow) -> list[AtomicOperation]:
@@ -59,7 +59,10 @@ def early_start(rows: TaskRows, row: ScanRow, wall_ms: int) -> list[AtomicOperat
 class StoredJob:
     """A job of any task. With a `transaction`, the reads and writes are those of the transaction."""
 
-    def __init__(self, rows: TaskRows, job_id: str, transaction: TransactionBuffer | None = None) -> None:
+    def __init__(
+        self, rows: TaskRows, job_id: str, transaction: TransactionBuffer | None = None, *, is_held: bool = False
+    ) -> None:
+        self._is_held = is_held  # its tenant holds its jobs
         self._rows = rows
         self._id = job_id
         self._transaction = transaction
@@ -90,7 +93,7 @@ class StoredJob:
             if status.state in ("queued", "absent"):
                 version = yield from self._body_version()
             if version == earlier:
-                return status, version
+                return JobStatus("held") if self._is_held and status.state == "queued" else status, version
 
     def cancel(self) -> Steps[bool]:
         """Keep a queued or delayed job from running, and free its id. Returns False for a job in any other state."""
@@ -123,6 +126,13 @@ class StoredJob:
                 return False
             if (yield from self._write([CheckVersion(body[0], body[1]), *early_start(rows, row, wall_ms)])):
                 return True
+
+    def discard(self) -> Steps[bool]:
+        """Delete the dead letter, and free its id. Returns False for a job in any other state."""
+        while (letter := (yield from self._read(self._rows.dead_key(self._id)))[0]) is not None:
+            if (yield from self._write([Delete(letter[0], letter[1]), *self._rows.discard(self._id)])):
+                return True
+        return False
 
     def _unwritten(self) -> Record | None:
         """The record of a delayed job that the transaction queues. It gets its key only at the commit."""

@@ -44,7 +44,7 @@ class TenantJobs:
             found = yield from tenant.read(self._known)
         else:
             found = yield from tenant.within(self._known, transaction)
-        return self._jobs.of_tenant(tenant.partition, Owner(tenant.name, found.record.id))
+        return self._jobs.of_tenant(tenant.partition, Owner(tenant.name, found.record.id, found.record.holds_jobs))
 
     def reading(self, transaction: TransactionBuffer | None, read: Callable[[TaskJobs], Steps[T]]) -> Steps[T]:
         """Read jobs, and then the tenant row again: the jobs of a dropped tenant vanish as finished ones do."""

@@ -7,5 +7,5 @@ the rows and defines the terms. docs/internals/documents.md follows one write th
 The folders are layers, and each imports only the folders after it: `change_streams`, `operations`, `spreading`,
 `index_builds`, `writing`, `reading`, `planning`, `sources`, `indexes`, `capped` and `views`, `catalogue`, `changes`,
 `layout`. `transactions` and `document_snapshot` run the same operations, but intercept their requests and answer them
-from buffered writes or from a snapshot.
+from buffered writes or from a snapshot. `following` feeds the copies on which reports in SQL run.
 """

@@ -90,6 +90,9 @@ REGISTRATION_MS = 60_000  # A change stream of one collection records at this in
 HELD_CHANGES_BYTES = 64 * 1024 * 1024  # A change stream that waits for a shard reads further changes again later.
 CHANGES_AHEAD_BYTES = 8 * 1024 * 1024  # A change stream stops reading its own feed ahead once it holds this much.
 CHANGES_AT_ONCE = 25  # After this many changes of a change stream, other operations of the process go on.
+COPY_BATCH_ROWS = 10_000  # A batch for the copy of a report is complete with this many documents.
+COPY_BATCH_BYTES = 8 * 1024 * 1024  # It is also complete with this size.
+COPY_SCANS_AT_ONCE = 64  # One round trip of its load reads pages of at most this many buckets.
 
 # Writing. A log entry also has conditions, counts and the rows of sessions.
 

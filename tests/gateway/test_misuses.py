@@ -28,11 +28,24 @@ OF_LIBRARIES = (
 LIBRARY_STALL_S = 0.2
 WAITS_MIN, REPEATS_MAX = 200, 15  # a short misuse is repeated, for enough waits
 QUICK = ("redis_huge_replies",)  # the others have the marker `release`
+# An endless script runs until this limit. The default would hold both cores for four minutes, and show nothing more.
+WITH_SHORT_SCRIPTS = """
+import runpy
+from zkv.gateway.redis.protocol import limits
+limits.SCRIPT_COMMANDS_S_MAX = 2.0
+runpy.run_module("zkv", run_name="__main__")
+"""
+
+
+class ClusterWithShortScripts(Cluster):
+    def command(self, name: str) -> list[str]:
+        python, _, _, *arguments = usual = super().command(name)
+        return [python, "-c", WITH_SHORT_SCRIPTS, *arguments] if name.startswith("gateway") else usual
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(nodes=1) as cluster:
+    with ClusterWithShortScripts(nodes=1) as cluster:
         yield cluster
 
 

@@ -8,6 +8,7 @@ from bson import DBRef, Int64
 from bson.binary import UUID_SUBTYPE, Binary
 
 from zkv.core.client.changefeeds.changefeed import Change
+from zkv.core.formats.tenant_spellings import shown
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.store.change_streams.options import FINAL, REQUIRED, StreamOptions
@@ -47,7 +48,7 @@ def collection_fields(event: Event, namespace: Namespace, options: StreamOptions
     """The fields of an event about a collection or a database, such as a drop or a rename."""
     record = event.record
     if event.type == DROP_DATABASE:
-        return {"ns": {"db": record["database"]}}
+        return {"ns": {"db": shown(record["database"])}}
     fields: Document = {"ns": name_fields(namespace)}
     if event.type == RENAME:
         fields["to"] = name_fields(Namespace(**record["to"]))
@@ -56,7 +57,7 @@ def collection_fields(event: Event, namespace: Namespace, options: StreamOptions
 
 def name_fields(namespace: Namespace) -> Document:
     """Return the namespace as the document `{db, coll}` that change events show."""
-    return {"db": namespace.database, "coll": namespace.collection}
+    return {"db": shown(namespace.database), "coll": namespace.collection}
 
 
 def document_fields(
@@ -71,7 +72,7 @@ def document_fields(
     shows_state = event.type != DELETE and (
         options.after == _LOOKUP or (options.after != "default" and "before" in record)
     )
-    state = (yield from _state(event, change)) if needs_state or shows_state else None
+    state = _decoded((yield from content_after(event, change))) if needs_state or shows_state else None
     if state is None and (needs_state or (shows_state and options.after == REQUIRED)):
         raise _document_gone(namespace, Code.ChangeStreamHistoryLost if needs_state else Code.NoMatchingDocument)
     identity = record if "_id" in record else state
@@ -93,13 +94,13 @@ def document_fields(
     return kind, fields
 
 
-def _state(event: Event, change: Change) -> Steps[Document | None]:
+def content_after(event: Event, change: Change) -> Steps[bytes | None]:
     """The document right after the event, or None if it was deleted, or if it is large and its pieces are gone."""
     key, value = event.key, event.value
     if value is None or not is_header(value):
-        return _decoded(value)
+        return value
     version = None if is_in_root(change.key) else change.version
-    return _decoded((yield from read_pieces(key, value)) or (yield from kept_content(key, value, version)))
+    return (yield from read_pieces(key, value)) or (yield from kept_content(key, value, version))
 
 
 def _decoded(content: bytes | None) -> Document | None:

@@ -4,15 +4,24 @@ The user of an app can store any bytes in its collections, and under ids that no
 """
 
 from zkv.core.client.changefeeds.changefeed import Change
+from zkv.core.formats import apps, tenants
 from zkv.core.formats.documents import RESTORE_MARK
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.catalogue.catalogue import Catalogue, read_rows
+from zkv.documents.store.catalogue.catalogue import Catalogue, name_in, read_rows
+from zkv.documents.store.catalogue.reads import listed_names
 from zkv.documents.store.change_streams.options import FINAL, Scope, history_lost
 from zkv.documents.store.change_streams.rights_after_rename import earlier_name
 from zkv.documents.store.changes.collection_event_notes import dropped_name_in
 from zkv.documents.store.changes.feed import RowFeed, present_position
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, SLASH, is_in_bucket, key_group_of
+from zkv.documents.store.layout.keys import (
+    CATALOGUE_DROPPED,
+    SLASH,
+    collection_id_of,
+    is_in_bucket,
+    key_group_of,
+    name_key,
+)
 from zkv.documents.store.layout.requests import Steps
 
 
@@ -34,7 +43,7 @@ class LastNames:
 
         Raises DocumentError if an unlisted id can concern it. `cursor` is any position before the change.
         """
-        collection, bucket = change.key[:COLLECTION_ID_BYTES], key_group_of(change.key) + SLASH
+        collection, bucket = collection_id_of(change.key), key_group_of(change.key) + SLASH
         if collection in self._unlisted:
             return None
         # In this order, a rename between the two reads has left the earlier name.
@@ -43,6 +52,9 @@ class LastNames:
         if last is not None:
             return earlier or last
         dropped = yield from _name_at_drop(collection, cursor)
+        if dropped is not None and tenants.data_prefix_of(collection):  # the drop of a tenant leaves only its note
+            self.listed[collection] = dropped
+            return earlier or dropped
         if any(name is not None and self._scope.has(name) for name in (earlier, dropped)):
             what = "a collection of the change stream was dropped too long ago"
             raise DocumentError(what, Code.ChangeStreamHistoryLost, details=FINAL)
@@ -53,16 +65,30 @@ class LastNames:
         """Whether the row belongs to a collection that the stream does not watch."""
         if not is_in_bucket(change.key):
             return False
-        self.listed.pop(change.key[:COLLECTION_ID_BYTES], None)  # it can be from before a rename
+        self.listed.pop(collection_id_of(change.key), None)  # it can be from before a rename
         name = yield from self.at(change, cursor)
         return name is None or not self._scope.has(name)
 
     def _read(self, collection: bytes) -> Steps[Namespace | None]:
         is_restoring = (yield from read_rows([RESTORE_MARK]))[RESTORE_MARK] is not None  # it outlasts unlisted ids
-        self.listed |= yield from self._catalogue.all_ids()
+        self.listed |= yield from names_around(self._catalogue, collection, self._scope.database)
         if is_restoring and collection not in self.listed:
             raise history_lost("a restore is writing the collections: open a new change stream after its end")
         return self.listed.get(collection)
+
+
+def names_around(catalogue: Catalogue, collection: bytes, database: str) -> Steps[dict[bytes, Namespace]]:
+    """Map ids to their present or last names. That of `collection` is among them, if the catalogue has it.
+
+    For the collection of a tenant, this reads only the names in `database`, or in its partition if that is empty.
+    """
+    partition = apps.partition_of(collection)
+    if not partition:
+        return (yield from catalogue.all_ids())
+    prefix = name_key(database, "") if database else tenants.catalogue_prefix(partition) + b"n"
+    found = {listed.id: listed.namespace for listed in (yield from listed_names(prefix))}
+    row = (yield from read_rows([CATALOGUE_DROPPED + collection]))[CATALOGUE_DROPPED + collection]
+    return found if row is None else found | {collection: name_in(row.value)}
 
 
 def _name_at_drop(collection: bytes, cursor: str) -> Steps[Namespace | None]:

@@ -15,11 +15,10 @@ from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefe
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
 from zkv.core.client.steps import TimeLimited
 from zkv.core.commit_times import is_partial
-from zkv.core.formats.apps import app_of
 from zkv.core.shard.changefeed.records import position_of
 from zkv.documents.meter import each
 from zkv.documents.store.change_streams.row_events import needed_changes
-from zkv.documents.store.changes.feed import BucketRoots, feed_after, position_at
+from zkv.documents.store.changes.feed import BucketRoots, feed_after, position_at, without_apps
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.requests import Steps
 
@@ -35,8 +34,9 @@ class MergedFeed:
     the feed takes no time after `_last_taken`, and reads the rest again when it has handed out that time.
     """
 
-    def __init__(self, prefix: bytes, cursor: str, since: int) -> None:
+    def __init__(self, prefix: bytes, cursor: str, since: int, *, with_tenants: bool = True) -> None:
         self.lacks_times = False
+        self._with_tenants = with_tenants
         self._begin(prefix, cursor, since)
 
     def _begin(self, prefix: bytes, cursor: str, since: int) -> None:
@@ -77,7 +77,7 @@ class MergedFeed:
         feed = self._feed
         if self._batch is None:
             self._batch = yield TimeLimited(feed.next_request(until=self._times[0] if self._times else 0), timeout_s)
-        changes = [one for one in self._batch.changes if not app_of(one.key)]
+        changes = without_apps(self._batch.changes, with_tenants=self._with_tenants)
         self.lacks_times = lacks_times(feed, changes)
         if self.lacks_times:
             return

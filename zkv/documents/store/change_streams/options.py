@@ -5,17 +5,16 @@ from typing import Any, Final, NamedTuple
 
 from bson import Timestamp
 
+from zkv.core.formats.collection_ids import id_of
 from zkv.documents.aggregation.pipeline import compile_event_stages
 from zkv.documents.aggregation.stage import Stages, parse_stage
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.access_rights import ALL, ALL_DOCUMENTS
 from zkv.documents.store.catalogue.name_rules import check_database
-from zkv.documents.store.catalogue.tenancy import refuse_in_tenant
-from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection, parse_token
+from zkv.documents.store.change_streams.resume_tokens import ALL_DATABASES, ResumeToken, other_collection, parse_token
 from zkv.documents.store.changes.cluster_time import stamp_of
 from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES
 
 FINAL: Final = {"errorLabels": ["NonResumableChangeStreamError"]}
 REQUIRED: Final = "required"
@@ -50,7 +49,7 @@ class Scope(NamedTuple):
         return Namespace(self.database, self.collection or ALL) if self.database else ALL_DOCUMENTS
 
     def __str__(self) -> str:
-        return ".".join(self) if self.database else "all databases"
+        return ".".join(self) if self.database else ALL_DATABASES
 
 
 class StreamOptions(NamedTuple):
@@ -114,7 +113,6 @@ def _choice(spec: Mapping[str, Any], name: str, allowed: Sequence[str]) -> str:
 
 def _scope(database: str, collection: str, *, is_cluster: bool) -> Scope:
     check_database(database)
-    refuse_in_tenant(database, "a change stream", "queue a job in the transaction that writes")
     if not is_cluster:
         return Scope(database, collection)
     if database != "admin" or collection:
@@ -138,7 +136,7 @@ def _start(spec: Mapping[str, Any], scope: Scope) -> ResumeToken | int | None:
     token = parse_token(spec[given[0]])
     if token.scope != str(scope):
         raise DocumentError(f"the resume token is of a change stream on {token.scope}", Code.InvalidResumeToken)
-    if token.prefix and (not scope.collection or len(token.prefix) != COLLECTION_ID_BYTES):
+    if token.collection and (not scope.collection or id_of(token.prefix) != token.prefix):
         raise other_collection()
     if token.is_end and given == ["resumeAfter"]:
         what = "Attempting to resume a change stream using 'resumeAfter' is not allowed from an invalidate notification"

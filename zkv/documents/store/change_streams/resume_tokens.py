@@ -2,11 +2,12 @@
 
 import struct
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from bson.errors import BSONError
 
 from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
+from zkv.core.formats import tenants
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import Code, DocumentError
@@ -15,6 +16,7 @@ from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.keys import SLASH
 from zkv.errors import InvalidRequest
 
+ALL_DATABASES: Final = "all databases"  # the scope of a stream of the cluster
 _NOT_A_TOKEN = 40647
 _PLAIN_FIELDS = ("cursor", "prefix", "scope", "returned", "key", "part", "is_end")
 _TIME_FIELD = "commits"  # in `_data`; a token without a commit time lacks it
@@ -25,7 +27,8 @@ _ENDING = struct.Struct(">QQ")  # follows `_TIME` in the token of the event befo
 class ResumeToken(NamedTuple):
     """A position in the events of a stream.
 
-    - `cursor`: where the changefeed of the keys with `prefix` begins again.
+    - `cursor`: where the changefeed of the keys with `prefix` begins again. The prefix is the id of a collection, the
+      `data_prefix` of a tenant, or empty.
     - `scope`: what the stream watches. Only a stream with the same scope accepts the token.
     - `time`, `passed`: the stream has passed all events before this time, and so many of the events with this time.
     - `is_end`: this is the token of an `invalidate` event, after which only a new stream can begin.
@@ -53,6 +56,16 @@ class ResumeToken(NamedTuple):
     is_merged: bool = False
     ending: tuple[int, int] | None = None
 
+    @property
+    def collection(self) -> bytes:
+        """The id of the only collection that the stream reads, or b"" if it reads a tenant or the whole table."""
+        return collection_in(self.prefix)
+
+    @property
+    def has_tenants(self) -> bool:
+        """Whether the rows of tenants count for the stream, if they have its prefix."""
+        return bool(self.prefix) or self.scope == ALL_DATABASES
+
     def encode(self) -> dict[str, Any]:
         """Return the token as drivers get it: hexadecimal BSON in `_data`, and any `commits` in `_commits`."""
         fields: dict[str, Any] = {name: value for name, value in zip(_PLAIN_FIELDS, self, strict=False) if value}
@@ -68,6 +81,11 @@ class ResumeToken(NamedTuple):
         A cursor contains the key of the last change that a shard has passed, which can be of any collection.
         """
         return self._replace(cursor=_without_keys(self.cursor), returned=_without_keys(self.returned))
+
+
+def collection_in(prefix: bytes) -> bytes:
+    """Return the prefix of a stream if it is the id of a collection, and else b""."""
+    return b"" if prefix == tenants.data_prefix_of(prefix) else prefix
 
 
 def other_collection() -> DocumentError:

@@ -21,12 +21,12 @@ from zkv.documents.store.changes.feed import RowFeed
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import (
     CATALOGUE_DROPPED,
-    COLLECTION_ID_BYTES,
     DESCRIPTION,
     INDEXES,
     RENAMED,
     SLASH,
     bucket_prefix_of,
+    collection_id_of,
     key_group_of,
 )
 from zkv.documents.store.layout.requests import Steps
@@ -106,7 +106,7 @@ def _search(change: Change, bucket: bytes, spans: list[NameSpan]) -> Steps[NameS
 
     Returns the span of versions with that name, or None if there is no proof. `spans` are already proven.
     """
-    collection = bucket[:COLLECTION_ID_BYTES]
+    collection = collection_id_of(bucket)
     after = RangePosition(b"", b"", position_of(change.version + 1))  # in all shards, because the bucket can be cut
     cursor = encode_cursor(decode_cursor(change.cursor)[0], [after])
     records_renames = bucket_prefix_of(bucket) in (collection + SLASH, collection + b"0" + SLASH)

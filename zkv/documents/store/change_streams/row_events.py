@@ -36,6 +36,7 @@ from zkv.documents.store.layout.keys import (
     SLASH,
     UNIQUE_ENTRY,
     bucket_prefix_of,
+    collection_id_of,
 )
 
 _OF_COMMIT: Final = ("at", "lsid", "txn", "user")
@@ -91,15 +92,13 @@ class RowEvents:
             return self._notes(b"", value or b"") if key == CATALOGUE_NOTES else []
         if kind == COPIES:
             copies = copies_in(key, value or b"")
-            return [
-                event for copy in copies for event in self._document_changed(key_group[:COLLECTION_ID_BYTES], *copy)
-            ]
+            return [event for copy in copies for event in self._document_changed(collection_id_of(key_group), *copy)]
         if kind == DOCUMENT:
-            return self._document_changed(key_group[:COLLECTION_ID_BYTES], key, value)
+            return self._document_changed(collection_id_of(key_group), key, value)
         if kind == DESCRIPTION and value is not None:
             return self._describe(key_group, value)
         if kind == NOTES:
-            return self._notes(key_group[:COLLECTION_ID_BYTES], value or b"")
+            return self._notes(collection_id_of(key_group), value or b"")
         if kind == INDEXES and value is None:
             return self._bucket_dropped(key_group)
         return []
@@ -115,7 +114,7 @@ class RowEvents:
 
     def _describe(self, key_group: bytes, value: bytes) -> list[Event]:
         events: list[Event] = []
-        collection = key_group[:COLLECTION_ID_BYTES]
+        collection = collection_id_of(key_group)
         shared: Document = {}
         for one, content in descriptions(value):
             shared = shared or {name: one[name] for name in _OF_COMMIT if name in one}
@@ -132,7 +131,7 @@ class RowEvents:
 
     def _database_dropped(self, key_group: bytes, description: Document) -> list[Event]:
         """Count one collection of a dropped database. After the last one, return the event."""
-        name, collection = repr(description), key_group[:COLLECTION_ID_BYTES]  # the rows of several drops can be mixed
+        name, collection = repr(description), collection_id_of(key_group)  # the rows of several drops can be mixed
         seen = self._databases.setdefault(name, set())
         seen.add(collection)
         if len(seen) < len(description["collections"]):
@@ -158,7 +157,7 @@ class RowEvents:
 
         If a sharded collection has replaced this empty one, the event is SHARD instead.
         """
-        collection = key_group[:COLLECTION_ID_BYTES]
+        collection = collection_id_of(key_group)
         if collection in self._moved:
             self._moved.discard(collection)
             return [Event(SHARD, collection, self._noted.pop(collection, {}))]

@@ -8,11 +8,11 @@ from contextlib import suppress
 from math import inf
 from typing import Final
 
-from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch
+from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
 from zkv.core.client.changefeeds.cursor import decode_cursor
 from zkv.core.client.steps import TimeLimited, Unawaited
 from zkv.core.commit_times import LATE_MS, later_by
-from zkv.core.formats.apps import app_of
+from zkv.core.formats import tenants
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.changefeed.records import position_of
 from zkv.documents.errors import DocumentError
@@ -22,7 +22,7 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.change_streams.merged_feed import lacks_times
 from zkv.documents.store.change_streams.opened_streams import resolved_before
 from zkv.documents.store.change_streams.options import Scope, history_lost
-from zkv.documents.store.change_streams.resume_tokens import ResumeToken
+from zkv.documents.store.change_streams.resume_tokens import ResumeToken, collection_in
 from zkv.documents.store.change_streams.untimed.start_now import start_without_times
 from zkv.documents.store.changes.cluster_time import (
     OF_READ,
@@ -34,11 +34,11 @@ from zkv.documents.store.changes.cluster_time import (
     time_after,
 )
 from zkv.documents.store.changes.collection_event_notes import gate_in, name_at
-from zkv.documents.store.changes.feed import RowFeed, feed_after, position_at, present_position
+from zkv.documents.store.changes.feed import RowFeed, feed_after, position_at, present_position, without_apps
 from zkv.documents.store.changes.reused_names import watch_row
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.keys import CATALOGUE_WATCHED, COLLECTION_ID_BYTES, INDEXES
+from zkv.documents.store.layout.keys import CATALOGUE_WATCHED, INDEXES, collection_id_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retention_times import KEEP_CHANGES_S
 from zkv.errors import HistoryGone, NoSuchTable, TableExists, ZkvError
@@ -47,22 +47,34 @@ _TTL_MS: Final = round(KEEP_CHANGES_S * 1_000)
 _RESOLVE_MS: Final = 2_000  # after this time, a stream repeats events rather than wait for a shard
 
 
+def wide_prefix(state: StoreState, scope: Scope) -> Steps[bytes]:
+    """Return the prefix of all collections that the scope can have: that of its tenant, or b"". Raises NoSuchTenant."""
+    return (yield from state.catalogue.site_of(scope.database)).prefix
+
+
+def started_feed(state: StoreState, prefix: bytes) -> Steps[tuple[Changefeed, str]]:
+    """Begin a changefeed now, and return it with its cursor. The table is created if it is missing."""
+    while True:
+        feed = feed_after(prefix, None)
+        with suppress(HistoryGone, NoSuchTable):  # the table is missing, or was replaced meanwhile
+            return feed, (yield feed.start_request()).cursor
+        with suppress(TableExists):
+            yield requests.create_table(state.environment().random)
+
+
 def start_now(state: StoreState, scope: Scope, prefix: bytes) -> Steps[ResumeToken]:
     """Return a token after all acknowledged writes with this prefix, and before all future ones."""
     while True:
-        feed = feed_after(prefix, None)
+        feed, cursor = yield from started_feed(state, prefix)
+        latest = feed.kept_after
         try:
-            batch: ChangeBatch = yield feed.start_request()
-            latest = feed.kept_after
             while feed.is_timed and feed.resolved < latest:  # or a lagging shard could give a write an earlier time
                 yield feed.next_request(until=latest)
-        except (HistoryGone, NoSuchTable):  # the table is missing, or was replaced meanwhile
-            with suppress(TableExists):
-                yield requests.create_table(state.environment().random)
+        except (HistoryGone, NoSuchTable):  # the table was replaced meanwhile
             continue
         if not feed.is_timed:
             return (yield from start_without_times(scope, prefix))
-        return ResumeToken(batch.cursor, prefix, str(scope), time=time_after(latest))
+        return ResumeToken(cursor, prefix, str(scope), time=time_after(latest))
 
 
 def start_at(state: StoreState, scope: Scope, time: int) -> Steps[ResumeToken]:
@@ -99,11 +111,11 @@ def after_own_commits(state: StoreState, scope: Scope, token: ResumeToken, time:
     feed, end_ms = feed_after(token.prefix, token.cursor), state.environment().now_ms + _RESOLVE_MS
     since, last = token.time, max(token.time, marked(time, OF_READ))
     unknown = [last]  # the times from `since` on of the commits that may have followed the reply
-    seeks_drop = bool(scope.collection) and not token.prefix
+    seeks_drop = bool(scope.collection) and not token.collection
     with suppress(HistoryGone):  # the stream reports it
         while state.environment().now_ms < end_ms:
             batch: ChangeBatch = yield TimeLimited(feed.next_request(until=last), _RESOLVE_MS / 1_000)
-            changes = [one for one in each(batch.changes) if not app_of(one.key)]
+            changes = without_apps(each(batch.changes), with_tenants=token.has_tenants)
             if lacks_times(feed, changes):
                 break
             own = [one for one in changes if seeks_drop and one.time in earlier and one.time < last]
@@ -127,7 +139,7 @@ def register_stream(state: StoreState, scope: Scope, prefix: bytes, *, waits: bo
     A running stream does not wait for the write, because it must not depend on the shard of the catalogue.
     """
     key, now_ms = _watched_key(scope) + prefix, state.environment().now_ms
-    if prefix and state.catalogue.clock.is_due(key, now_ms):
+    if collection_in(prefix) and state.catalogue.clock.is_due(key, now_ms):
         write = requests.write([PutWithTtl(key, b"", _TTL_MS), watch_row(prefix, now_ms)])
         with suppress(ZkvError):
             yield write if waits else Unawaited(write)
@@ -138,17 +150,18 @@ def _watched_key(scope: Scope) -> bytes:
 
 
 def _seek_name(state: StoreState, scope: Scope, time: int, present: Collection | None) -> Steps[ResumeToken | None]:
-    """Seek in the collection that had the watched name at this time, or else in the whole table."""
+    """Seek in the collection that had the watched name at this time, or else in its tenant or the whole table."""
+    wide = yield from wide_prefix(state, scope)
     if present is not None:
         if token := (yield from _seek_unless_resolved(state, scope, time, present)):
             return token
         present = yield from state.catalogue.current(Namespace(*scope))
     if present is not None and (token := (yield from _seek_collection(state, scope, present.id, time, present))):
         return token
-    for key, _, _ in (yield from rows_with_prefix(_watched_key(scope))) if scope.collection else ():
-        if token := (yield from _seek_collection(state, scope, key[-COLLECTION_ID_BYTES:], time, None)):
+    for key, _, _ in (yield from rows_with_prefix(_watched_key(scope) + wide)) if scope.collection else ():
+        if token := (yield from _seek_collection(state, scope, key.removeprefix(_watched_key(scope)), time, None)):
             return token
-    return (yield from _seek(scope, b"", time))
+    return (yield from _seek(scope, wide, time))
 
 
 def _seek_unless_resolved(state: StoreState, scope: Scope, time: int, present: Collection) -> Steps[ResumeToken | None]:
@@ -160,9 +173,10 @@ def _seek_unless_resolved(state: StoreState, scope: Scope, time: int, present: C
     last = earliest_meant(time) - 1
     if (yield from _is_resolved(state, present.id, last, _RESOLVE_MS)):
         return None
-    table = feed_after(b"", None)
+    wide = tenants.data_prefix_of(present.id)
+    table = feed_after(wide, None)
     yield table.start_request()  # all shards keep their changes from now on
-    if token := (yield from _seek(scope, b"", time)):
+    if token := (yield from _seek(scope, wide, time)):
         return token
     if table.is_timed:
         if token := (yield from _seek_before_lag(state, scope, time, present)):
@@ -277,7 +291,7 @@ def _may_end_stream(state: StoreState, scope: Scope, gain: Change, time: int) ->
     gate = gate_in(gain.key, gain.stored)
     if gate is None or not gate.after:
         return False
-    former = yield from _seek(scope, gate.after[0][:COLLECTION_ID_BYTES], time)
+    former = yield from _seek(scope, collection_id_of(gate.after[0]), time)
     if former is None:
         return True
     loss, _ = yield from _names_around(former, time)

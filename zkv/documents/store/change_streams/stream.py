@@ -10,6 +10,7 @@ from bson.datetime_ms import DatetimeMS
 from zkv.core.access.rules import Right
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.commit_times import wall_ms_at
+from zkv.core.formats import tenants
 from zkv.documents.aggregation.stage import Chain, Context
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
@@ -23,10 +24,10 @@ from zkv.documents.store.change_streams.event_fields import (
     name_fields,
     transaction_fields,
 )
-from zkv.documents.store.change_streams.last_names import LastNames
+from zkv.documents.store.change_streams.last_names import LastNames, names_around
 from zkv.documents.store.change_streams.opened_streams import store_opening
 from zkv.documents.store.change_streams.options import FINAL, Scope, StreamOptions, history_lost
-from zkv.documents.store.change_streams.resume_tokens import ResumeToken, other_collection
+from zkv.documents.store.change_streams.resume_tokens import ResumeToken, collection_in, other_collection
 from zkv.documents.store.change_streams.rights_after_rename import ProvenNames
 from zkv.documents.store.change_streams.row_events import Event
 from zkv.documents.store.change_streams.start import (
@@ -35,6 +36,7 @@ from zkv.documents.store.change_streams.start import (
     start_at,
     start_now,
     unclear_name,
+    wide_prefix,
 )
 from zkv.documents.store.change_streams.time_order import TimeOrder
 from zkv.documents.store.change_streams.untimed.bucket_order import BucketOrder, can_merge
@@ -49,6 +51,7 @@ from zkv.documents.store.layout.keys import (
     RENAMED,
     ROOT,
     SLASH,
+    collection_id_of,
     key_group_of,
 )
 from zkv.documents.store.layout.requests import Steps
@@ -58,6 +61,7 @@ from zkv.errors import AccessDeniedError, HistoryGone
 
 _INVALIDATE: Final = "invalidate"
 _WAIT_MS_MAX: Final = 5_000  # for one request, because `killOp` takes effect only between requests
+_TENANT_CHECK_MS: Final = 10_000  # an idle stream notices the drop of a tenant without collections within this time
 
 
 class ChangeStream:
@@ -78,13 +82,15 @@ class ChangeStream:
         self.shows_notes = options.is_expanded
         self._state = state
         self._options = options
-        self._prefix = start.prefix
+        self._collection = start.collection
+        self._tenant = tenants.data_prefix_of(start.prefix)
+        self._tenant_check_ms = state.environment().now_ms + _TENANT_CHECK_MS
         self._start_time = options.start if isinstance(options.start, int) else 0
         self._reader: TimeOrder | BucketOrder = (
             TimeOrder(self, start) if can_merge(start) else BucketOrder(self, start, options.scope)
         )
         self._last_names = LastNames(state.catalogue, options.scope)
-        self._last_names.listed = {start.prefix: Namespace(*options.scope)} if start.prefix else {}
+        self._last_names.listed = {start.prefix: Namespace(*options.scope)} if start.collection else {}
         self._names: dict[bytes, Namespace] = {}  # by key group, at the position of the stream
         self._ready: deque[tuple[bytes, ResumeToken]] = deque()
         self._ready_bytes = 0
@@ -106,7 +112,7 @@ class ChangeStream:
         The batch is empty if no event arrives in time. Only a single event can exceed `byte_limit`.
         """
         if not self.is_ended:
-            yield from register_stream(self._state, self._options.scope, self._prefix, waits=False)
+            yield from register_stream(self._state, self._options.scope, self._collection, waits=False)
         until_ms = self._state.environment().now_ms + max(wait_ms, 1)  # without any time, it would never poll
         while not self.is_ended and len(self._ready) < count and self._ready_bytes < byte_limit:
             left_ms = until_ms - self._state.environment().now_ms
@@ -120,6 +126,8 @@ class ChangeStream:
                 if not self._ready or error.code != Code.ChangeStreamHistoryLost:
                     raise
                 break  # the earlier events come first; the next batch meets the error again
+        if self._tenant and not (self._collection or self._ready or self.is_ended):
+            yield from self._check_tenant()
         batch: list[bytes] = []
         size = 0
         while self._ready and len(batch) < count:
@@ -132,6 +140,13 @@ class ChangeStream:
         if self._end and not self._ready:  # the pipeline can have hidden that event
             self.resume_token = self._end
         return batch
+
+    def _check_tenant(self) -> Steps[None]:
+        """Raise an error if the stream's tenant was dropped or restored, because no event shows that."""
+        now_ms = self._state.environment().now_ms
+        if now_ms >= self._tenant_check_ms:
+            yield from _require_tenant(self._state, self._options.scope, self._tenant)
+            self._tenant_check_ms = now_ms + _TENANT_CHECK_MS
 
     def _read(self, timeout_s: float) -> Steps[None]:
         """Turn some changes into events in `_ready`. If no change is queued, wait up to `timeout_s` for more."""
@@ -161,11 +176,13 @@ class ChangeStream:
 
     def is_foreign(self, change: Change) -> Steps[bool]:
         """Whether the row belongs to a collection that the stream does not watch."""
-        return not self._prefix and (yield from self._last_names.is_foreign(change, self._reader.restart))
+        return not self._collection and (yield from self._last_names.is_foreign(change, self._reader.restart))
 
     def offer(self, event: Event, change: Change, token: Callable[[], ResumeToken]) -> Steps[None]:
         """Emit the event if it concerns the stream and the user may see it. Only then is its token computed."""
         event = self._as_shown(event)
+        if event.type == DROP:
+            self._tenant_check_ms = 0
         namespace = yield from self._name(event, change)
         if namespace and self._concerns(event, namespace) and (yield from self._permits(event, change, namespace)):
             yield from self._add(event, change, namespace, self._shown(token()))
@@ -176,7 +193,7 @@ class ChangeStream:
         A stream of only that collection does not read the rows of the renamed one. So for such a stream, the drop
         becomes the event of the rename, if the user may read its source.
         """
-        if not self._prefix or not self._is_replaced(event):
+        if not self._collection or not self._is_replaced(event):
             return event
         record, fields = event.record, event.record["fields"]
         dropped = {"to": name_fields(Namespace(**record["ns"])), "dropTarget": Binary(record["uuid"], UUID_SUBTYPE)}
@@ -200,11 +217,11 @@ class ChangeStream:
         scope = self._options.scope
         if event.is_note:
             return self.shows_notes and scope.has(namespace) and self._may_read(namespace)
-        if event.type == SHARD and self._prefix:
+        if event.type == SHARD and self._collection:
             what = f"{namespace} was sharded while it was empty: open the change stream again"
             raise DocumentError(what, Code.QueryPlanKilled, details=FINAL)
         if event.type == RENAME and not scope.has(namespace):
-            has_target = "is_end" in event.record if self._prefix else scope.has(Namespace(**event.record["to"]))
+            has_target = "is_end" in event.record if self._collection else scope.has(Namespace(**event.record["to"]))
             return has_target and self._may_read(namespace)
         if event.type == SHARD or (event.type == DROP_DATABASE and scope.collection) or self._is_replaced(event):
             return False
@@ -252,11 +269,11 @@ class ChangeStream:
 
         A stream of one collection has no position in the shards of the name's next collection, so it looks one up.
         """
-        if not self._prefix:
+        if not self._collection:
             return token._replace(is_end=True)
         # In this order, the cursor precedes a successor that is not found.
-        present = yield from start_now(self._state, self._options.scope, b"")
-        successor = yield from successor_of(self._prefix, stamp)
+        present = yield from start_now(self._state, self._options.scope, self._tenant)
+        successor = yield from successor_of(self._collection, stamp)
         return ResumeToken(*successor, token.scope, is_end=True) if successor else present._replace(is_end=True)
 
     @property
@@ -303,8 +320,8 @@ class ChangeStream:
 
         The first bucket keeps its cached name, because it gets the new one from the event of the rename.
         """
-        collection = key_group[:COLLECTION_ID_BYTES]
-        if not self._prefix:
+        collection = collection_id_of(key_group)
+        if not self._collection:
             self._last_names.listed.pop(collection, None)
         if key_group.replace(ROOT, b"") not in (collection, collection + b"0"):
             self._names.pop(key_group, None)
@@ -312,7 +329,9 @@ class ChangeStream:
     def _uuid(self, collection: bytes) -> Steps[bytes | None]:
         """The UUID of a collection, or None if its drop has left no note or the user may not read its name."""
         if collection not in self._uuids:
-            self._uuids |= {listed.id: listed.uuid for listed in (yield from self._state.catalogue.all_names())}
+            catalogue, is_shared = self._state.catalogue, not tenants.data_prefix_of(collection)
+            found = yield from catalogue.all_names() if is_shared else catalogue.with_ids({collection})
+            self._uuids |= {listed.id: listed.uuid for listed in found}
         if collection not in self._uuids:
             row = (yield from read_rows([CATALOGUE_UUIDS + collection]))[CATALOGUE_UUIDS + collection]
             self._uuids[collection] = row.value if row is not None else None
@@ -346,13 +365,14 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
         prefix = yield from _prefix(state, scope)
         while start is None or start.prefix != prefix:  # a stream that begins after a drop or rename would never end
             start = yield from start_now(state, scope, prefix)
-            prefix = prefix and (yield from _prefix(state, scope))
+            prefix = (yield from _prefix(state, scope)) if collection_in(prefix) else prefix
         yield from register_stream(state, scope, prefix)
     else:
         if isinstance(start, int):
             start = yield from after_own_commits(state, scope, (yield from start_at(state, scope, start)), start)
             yield from register_stream(state, scope, start.prefix)
-        is_limited = start.prefix and not state.catalogue.authority.may(Right.READ, ALL_DOCUMENTS)
+        yield from _require_tenant(state, scope, tenants.data_prefix_of(start.prefix))
+        is_limited = start.collection and not state.catalogue.authority.may(Right.READ, ALL_DOCUMENTS)
         if is_limited and not (yield from _present(state, start.prefix, scope.namespace))[0]:
             raise other_collection()
     state.catalogue.clock.own_commits.is_wanted = True
@@ -362,6 +382,13 @@ def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream
     return stream
 
 
+def _require_tenant(state: StoreState, scope: Scope, prefix: bytes) -> Steps[None]:
+    """Raise DocumentError or NoSuchTenant unless the scope's tenant has this prefix. Outside of tenants, it is b""."""
+    present = yield from wide_prefix(state, scope)
+    if present != prefix:
+        raise history_lost("its tenant was dropped or restored") if present and prefix else other_collection()
+
+
 def _present(state: StoreState, collection: bytes, likely: Namespace) -> Steps[tuple[bool, Collection | None]]:
     """Look up a collection by its id, first under the name `likely`.
 
@@ -369,7 +396,7 @@ def _present(state: StoreState, collection: bytes, likely: Namespace) -> Steps[t
     """
     found = yield from state.catalogue.without_view(likely)
     if found is None or found.id != collection:
-        namespace = (yield from state.catalogue.all_ids()).get(collection)
+        namespace = (yield from names_around(state.catalogue, collection, likely.database)).get(collection)
         if namespace is None or not state.catalogue.authority.may(Right.READ, namespace):
             return False, None
         found = yield from state.catalogue.without_view(namespace)
@@ -379,9 +406,7 @@ def _present(state: StoreState, collection: bytes, likely: Namespace) -> Steps[t
 def _prefix(state: StoreState, scope: Scope) -> Steps[bytes]:
     """Return the key prefix that the stream reads: the id of the watched collection.
 
-    The prefix is empty, for the whole table, if the scope is wider or the collection does not exist.
+    It is the `wide_prefix` if the scope is wider or the collection does not exist.
     """
-    if not scope.collection:
-        return b""
-    collection = yield from state.catalogue.current(Namespace(*scope))
-    return collection.id if collection is not None else b""
+    collection = (yield from state.catalogue.current(Namespace(*scope))) if scope.collection else None
+    return collection.id if collection is not None else (yield from wide_prefix(state, scope))

@@ -24,7 +24,7 @@ from zkv.documents.store.layout.requests import Steps
 
 
 class Receiver(Protocol):
-    """The part of `ChangeStream` to which a reader passes its events."""
+    """The part of `ChangeStream` or `CollectionWatch` to which a reader passes its events."""
 
     is_ended: bool
     shows_notes: bool
@@ -53,7 +53,8 @@ class TimeOrder:
         self.restart = start.cursor
         self._stream = stream
         self._start = start._replace(is_end=False, is_merged=True)
-        self._feed = MergedFeed(start.prefix, start.cursor, start.time - 1)  # see `_is_one_operation`
+        since = start.time - 1  # see `_is_one_operation`
+        self._feed = MergedFeed(start.prefix, start.cursor, since, with_tenants=start.has_tenants)
         self._returned = ReturnedRows(self._feed, start)
         self._time = start.time  # once the present commit has ended, all events before this time are passed
         self._commit: Sequence[Change] = ()
@@ -90,7 +91,7 @@ class TimeOrder:
 
     def _begin_commit(self) -> Steps[None]:
         self.restart = self._feed.cursor()
-        commit = in_order_of_steps(self._feed.next_commit(), is_own=bool(self._start.prefix))
+        commit = in_order_of_steps(self._feed.next_commit(), is_own=bool(self._start.collection))
         self._is_skipped = commit[0].time < self._start.time and (yield from self._is_one_operation(commit))
         self._feed.remove_commit()
         self._commit, self._changes, self._rows = commit, deque(commit), RowEvents()

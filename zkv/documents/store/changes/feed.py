@@ -7,7 +7,7 @@ not read them yet merges them by their versions.
 """
 
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from operator import itemgetter
 from typing import Final
 
@@ -36,6 +36,7 @@ from zkv.documents.store.layout.keys import (
     SLASH,
     TABLE,
     bucket_prefix_of,
+    is_in_bucket,
     is_in_root,
     kind_of,
 )
@@ -137,7 +138,7 @@ class RowFeed:
         In the second case, the batch is dropped, and the feed reads it again later.
         """
         if batch is not None:
-            batch = batch._replace(changes=[one for one in batch.changes if not app_of(one.key)])
+            batch = batch._replace(changes=without_apps(batch.changes))
             try:
                 buckets = yield from self._roots.update(batch.changes, self.feed.ranges)
             except ZkvError:
@@ -199,6 +200,11 @@ class RowFeed:
             changes.append(Change(row, table, after, 0, after[0].position))
             changes[-1].time = times.get(row[1], 0)
         return ChangeBatch(changes, encode_cursor(table, self._reached(ranges, bucket, end)))
+
+
+def without_apps(changes: Iterable[Change], *, with_tenants: bool = True) -> list[Change]:
+    """Leave out the rows of apps, such as jobs and cached results. `with_tenants` keeps the collections of tenants."""
+    return [one for one in changes if not app_of(one.key) or (with_tenants and is_in_bucket(one.key))]
 
 
 def present_position(prefix: bytes) -> Steps[str]:

@@ -24,6 +24,7 @@ from zkv.documents.store.catalogue.catalogue import loss_of_name, read_rows, row
 from zkv.documents.store.catalogue.garbage import ALL_REQUESTS, delete_rows
 from zkv.documents.store.catalogue.retries_after_many_drops import outdate_forgotten
 from zkv.documents.store.catalogue.state import attempts
+from zkv.documents.store.changes.collection_event_notes import collection_notes, drop_note
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace, decode_name_row, index_row_keys
 from zkv.documents.store.layout.keys import (
@@ -104,6 +105,7 @@ def removal(tenant: Tenant, tenant_id: str) -> Steps[list[AtomicOperation]]:
     ]
     for collection in (yield from _with_former(named)):
         yield from outdate_forgotten(collection)
+        operations.append(collection_notes(collection, [drop_note(None)], 0))  # it keeps the name for change streams
         operations += [*map(Delete, index_row_keys(collection.roots)), *loss_of_name(collection)]
     return [*operations, Put(upkeep.garbage_key(tenant.partition, tenant_id), b"")]
 

@@ -16,7 +16,7 @@ from zkv.documents.store.change_streams.untimed.unordered_events import Unordere
 from zkv.documents.store.changes.collection_event_notes import gate_in
 from zkv.documents.store.changes.transaction_steps import Step, step_in
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, SLASH, is_in_bucket, key_group_of
+from zkv.documents.store.layout.keys import SLASH, collection_id_of, is_in_bucket, key_group_of
 from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.documents.store.layout.requests import Steps
@@ -38,11 +38,11 @@ class BucketOrder:
         self.lacks_times = True
         self._stream = stream
         self._scope = scope
-        self._prefix = start.prefix
+        self._prefix = start.collection
         self._progress = Progress(start)
         self._feed = OwnFeed(start.prefix, start.cursor)
         self._main = ChangeQueue(UnorderedEvents())
-        self._commits = Commits(self._main, self._feed, self._progress, is_own=bool(start.prefix))
+        self._commits = Commits(self._main, self._feed, self._progress, is_own=bool(start.collection))
         self._behind = ""  # the cursor after the changes in `_main`
         self._detours: list[Detour | CommitDetour] = []  # the last one is read first
         self._detours += [CommitDetour(self._commits, *commit) for commit in start.commits]
@@ -97,7 +97,7 @@ class BucketOrder:
         batch, self._batch = self._batch, ()
         half_read = self._main.rows.half_read()
         for change in reversed(batch) if half_read else ():
-            if (collection := change.key[:COLLECTION_ID_BYTES]) in half_read:
+            if (collection := collection_id_of(change.key)) in half_read:
                 half_read.remove(collection)
                 if (yield from self._stream.is_foreign(change)):
                     self._main.rows.forget(collection)

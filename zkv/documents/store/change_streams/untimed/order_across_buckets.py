@@ -23,7 +23,7 @@ from zkv.documents.store.change_streams.untimed.unordered_events import Unordere
 from zkv.documents.store.changes.collection_event_notes import Gate, stamp_in
 from zkv.documents.store.changes.feed import RowFeed, present_position
 from zkv.documents.store.changes.transaction_steps import step_in
-from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, INDEXES, bucket_prefix_of, kind_of
+from zkv.documents.store.layout.keys import INDEXES, bucket_prefix_of, collection_id_of, kind_of
 from zkv.documents.store.layout.requests import Steps
 
 
@@ -63,7 +63,7 @@ class Detour(ChangeQueue):
         renamed: int = 0,
     ) -> None:
         # The changes of a bucket from before it got its root have another prefix.
-        self._prefix = roots[0] if row else roots[0][:COLLECTION_ID_BYTES]
+        self._prefix = roots[0] if row else collection_id_of(roots[0])
         super().__init__(main.rows.beside())
         self._feed = RowFeed(self._prefix, cursor)
         self.until = until

@@ -12,7 +12,7 @@ from zkv.core.client.changefeeds.cursor import decode_cursor, encode_cursor
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.store.change_streams.options import Scope
-from zkv.documents.store.change_streams.resume_tokens import ResumeToken
+from zkv.documents.store.change_streams.resume_tokens import ResumeToken, collection_in
 from zkv.documents.store.change_streams.untimed.progress import moved
 from zkv.documents.store.change_streams.untimed.whole_commits import SeenSteps
 from zkv.documents.store.changes.feed import RowFeed, present_position
@@ -27,16 +27,17 @@ _TRIES: Final = 20
 
 def start_without_times(scope: Scope, prefix: bytes) -> Steps[ResumeToken]:
     """Return a token after all acknowledged writes with this prefix, and before all future ones."""
+    is_own = bool(collection_in(prefix))
     for tries_left in reversed(range(_TRIES)):
         with suppress(HistoryGone, NoSuchTable):  # the table was replaced meanwhile
             cursor, steps = (yield from present_position(prefix)), SeenSteps()
             second, has_drop = yield from _read_to_present(prefix, cursor, steps)
             if has_drop and tries_left:
                 continue  # a half-read drop would keep the stream's tokens from advancing
-            divided = steps.incomplete(steps.commits, is_own=bool(prefix))
+            divided = steps.incomplete(steps.commits, is_own=is_own)
             if divided:
                 yield from _read_to_present(prefix, second, steps)
-                divided = steps.incomplete(divided, is_own=bool(prefix))
+                divided = steps.incomplete(divided, is_own=is_own)
             returned = encode_cursor(decode_cursor(cursor)[0], moved(cursor, steps.start_after(divided), max))
             return ResumeToken(cursor, prefix, str(scope), returned if divided else "")
     raise Unavailable("the shards have dropped their changes before the stream could begin", effect="none")

@@ -27,9 +27,9 @@ from zkv.documents.store.changes.collection_event_notes import Gate
 from zkv.documents.store.changes.feed import RowFeed, position_at, present_position
 from zkv.documents.store.changes.transaction_steps import Step, step_in
 from zkv.documents.store.layout.keys import (
-    COLLECTION_ID_BYTES,
     SLASH,
     bucket_prefix_of,
+    collection_id_of,
     is_in_root,
     key_group_of,
     root_of,
@@ -53,7 +53,7 @@ class _Ahead(ChangeQueue):
         self._bucket = bucket_prefix_of(root)
         self._cursor = cursor
         # The changes of a bucket from before it got its root have another prefix.
-        self._prefix = root[:COLLECTION_ID_BYTES] if is_in_root(root) else root
+        self._prefix = collection_id_of(root) if is_in_root(root) else root
         self._feed: RowFeed | None = None
         self._own = own
         # If the stream is settled, the changes after `cursor` are exactly those that it has not passed.

@@ -3,7 +3,7 @@
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
 from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.keys import COLLECTION_ID_BYTES, DESCRIPTION, INDEXES, SLASH
+from zkv.documents.store.layout.keys import DESCRIPTION, INDEXES, SLASH, collection_id_of
 
 
 class UnorderedEvents(RowEvents):
@@ -34,7 +34,7 @@ class UnorderedEvents(RowEvents):
 
     def half_read(self) -> set[bytes]:
         """The ids of the collections with an event that lacks rows."""
-        return {key[:COLLECTION_ID_BYTES] for key in (*self._described, *self._noted, *self._dropped)}
+        return {collection_id_of(key) for key in (*self._described, *self._noted, *self._dropped)}
 
     def forget(self, collection: bytes) -> None:
         """Give up the half-read events of a collection."""
@@ -58,7 +58,7 @@ class UnorderedEvents(RowEvents):
         return self._if_new(repr(description), key_group + SLASH + DESCRIPTION, events)
 
     def _bucket_dropped(self, key_group: bytes) -> list[Event]:
-        collection = key_group[:COLLECTION_ID_BYTES]
+        collection = collection_id_of(key_group)
         if collection in self._moved:
             return super()._bucket_dropped(key_group)
         return self._if_new(collection, key_group + SLASH + INDEXES, super()._bucket_dropped(key_group))

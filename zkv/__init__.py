@@ -55,6 +55,7 @@ if TYPE_CHECKING:
     from zkv.client.client import Client, connect
     from zkv.client.documents.aio import AsyncCollection, AsyncDatabase, AsyncDocumentCursor, AsyncFoundDocuments
     from zkv.client.documents.blocking import Collection, Database, DocumentCursor, FoundDocuments
+    from zkv.client.documents.watchers import AsyncWatcher, Watcher
     from zkv.client.files import AsyncValueReader, AsyncValueWriter, ValueReader, ValueWriter
     from zkv.client.future import ResultFuture
     from zkv.client.iterators import AsyncChangeIterator, ChangeIterator
@@ -102,8 +103,9 @@ if TYPE_CHECKING:
     from zkv.core.client.transactions.snapshot_requests import SnapshotEntry
     from zkv.core.client.transactions.transaction import Appended
     from zkv.core.shardmap.messages import MapSnapshot
-    from zkv.documents.errors import DocumentError, InvalidPageToken, UnsupportedArgument
+    from zkv.documents.errors import DocumentError, InvalidPageToken, InvalidWatchToken, UnsupportedArgument
     from zkv.documents.methods import DeleteResult, InsertManyResult, InsertOneResult, UpdateResult
+    from zkv.documents.store.change_streams.collection_watch import DocumentChange
     from zkv.documents.store.reading.paging import Page
     from zkv.testing.local_node import LocalClient, start_local
 
@@ -145,6 +147,7 @@ __all__ = [
     "AsyncTypedCollection",
     "AsyncValueReader",
     "AsyncValueWriter",
+    "AsyncWatcher",
     "CacheStatistics",
     "Change",
     "ChangeIterator",
@@ -158,6 +161,7 @@ __all__ = [
     "Database",
     "DeadLetter",
     "DeleteResult",
+    "DocumentChange",
     "DocumentCursor",
     "DocumentError",
     "Entry",
@@ -170,6 +174,7 @@ __all__ = [
     "InsertOneResult",
     "InvalidPageToken",
     "InvalidRequest",
+    "InvalidWatchToken",
     "Job",
     "JobFailed",
     "JobHandle",
@@ -233,6 +238,7 @@ __all__ = [
     "ValueWriter",
     "VersionedRow",
     "WSGITenants",
+    "Watcher",
     "ZkvError",
     "__version__",
     "connect",
@@ -257,6 +263,7 @@ _NAMES: Final = {
     "zkv.client.transactions.aio": ("AsyncTransaction",),
     "zkv.client.client": ("Client", "connect"),
     "zkv.client.documents.blocking": ("Collection", "Database", "DocumentCursor", "FoundDocuments"),
+    "zkv.client.documents.watchers": ("AsyncWatcher", "Watcher"),
     "zkv.client.files": ("AsyncValueReader", "AsyncValueWriter", "ValueReader", "ValueWriter"),
     "zkv.client.future": ("ResultFuture",),
     "zkv.client.iterators": ("AsyncChangeIterator", "ChangeIterator"),
@@ -298,8 +305,9 @@ _NAMES: Final = {
     "zkv.core.client.transactions.snapshot_requests": ("SnapshotEntry",),
     "zkv.core.client.transactions.transaction": ("Appended",),
     "zkv.core.shardmap.messages": ("MapSnapshot",),
-    "zkv.documents.errors": ("DocumentError", "InvalidPageToken", "UnsupportedArgument"),
+    "zkv.documents.errors": ("DocumentError", "InvalidPageToken", "InvalidWatchToken", "UnsupportedArgument"),
     "zkv.documents.methods": ("DeleteResult", "InsertManyResult", "InsertOneResult", "UpdateResult"),
+    "zkv.documents.store.change_streams.collection_watch": ("DocumentChange",),
     "zkv.documents.store.reading.paging": ("Page",),
     "zkv.testing.local_node": ("LocalClient", "start_local"),
 }

@@ -141,6 +141,12 @@ class InvalidPageToken(DocumentError):
     advice = "pass the `next` of a page of the same query, or None for the first page"
 
 
+class InvalidWatchToken(DocumentError):
+    """The token that `watch` got as `after` is damaged, or belongs to another collection or tenant."""
+
+    advice = "pass the `token` of a change or a watcher of the same collection, or None to begin now"
+
+
 class DocumentTooLarge(DocumentError, TooLarge):
     """A document, write or transaction exceeds a limit. The code is BSONObjectTooLarge or TransactionTooLarge."""
 

@@ -20,6 +20,7 @@ from zkv.core.client.request import (
     READ,
     SCAN,
     STAMPED,
+    WAIT,
     WATCH,
     AdminRequest,
     CommitRequest,
@@ -220,6 +221,8 @@ class MemoryStore:
             if request.single:
                 return request.convert(raws[0], reply)
             return dict(zip(request.items, request.convert(raws, reply), strict=True))
+        if request.kind == WAIT:
+            return any(isinstance(self.apply(one), Failed) for one in request.items)
         if request.kind == WATCH:
             return self._changes_page(request.items[0], _CHANGES_MAX)
         if request.kind == PIECE:

@@ -307,24 +307,11 @@ def test_what_a_tenant_cannot_have_is_refused() -> None:
         store.create_collection(new, {"viewOn": "invoices"}),
         store.create_collection(new, is_sharded=True),
         store.shard_collection(INVOICES, {"_id": "hashed"}),
-        store.watch(ACME, "invoices", [{"$changeStream": {}}]),
-        store.watch(ACME, "", [{"$changeStream": {}}]),
     ):
         assert f"the tenant database {ACME} cannot have" in refusal(shop, steps).what
     for source, target in [(INVOICES, Namespace(APP, "new")), (PLANS, new), (INVOICES, invoices_of("other"))]:
         assert "into or out of a tenant" in refusal(shop, store.rename_collection(source, target)).what
     assert shop.memory.rows == rows
-
-
-def test_a_stream_of_the_cluster_leaves_tenants_out() -> None:
-    shop = joining_shop()
-    stream = shop.run(shop.client.watch("admin", "", [{"$changeStream": {"allChangesForCluster": True}}]))
-    shop.run(shop.client.insert(INVOICES, [{"number": 1}]))
-    shop.run(shop.client.drop_database(ACME))
-    shop.run(shop.client.insert(PLANS, [{"_id": "shared"}]))
-    shop.wait(5)
-    [event] = shop.run(stream.next_batch(10)) or shop.run(stream.next_batch(10))
-    assert b"shared" in event
 
 
 def test_a_tenant_has_capped_collections_and_large_documents() -> None:

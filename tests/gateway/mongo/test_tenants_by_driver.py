@@ -57,9 +57,9 @@ def test_a_driver_uses_a_tenant_as_a_database():
         assert acme.list_collection_names() == ["invoices", "payments"]
         assert acme.command("dbStats")["objects"] == 2
         assert driver.list_database_names() == ["billing"]
-        with pytest.raises(OperationFailure, match="cannot have a change stream"):
-            acme.watch()
-        driver.drop_database(acme.name)
+        with acme.watch() as changes:
+            driver.drop_database(acme.name)
+            assert [one["operationType"] for one in changes] == ["drop", "drop", "dropDatabase", "invalidate"]
         assert acme.list_collection_names() == []
         app.tenants.drop("acme.com")
         for call in (acme.list_collection_names, acme.invoices.list_indexes, acme.invoices.find_one):

@@ -18,6 +18,7 @@ from zkv.client.documents.blocking import (
     require_kind,
     strict,
 )
+from zkv.client.documents.watchers import AsyncWatcher, checked_timeout
 from zkv.client.own_writes import RUNS, own_writes
 from zkv.client.runners import AsyncAsk, run_async, submit
 from zkv.client.shared_methods import twin_of
@@ -203,6 +204,11 @@ class AsyncCollection(CollectionAttributes[AsyncAsk]):
 
     def within(self, txn: AsyncTransaction) -> "AsyncCollection":
         return AsyncCollection(_within(self._scope, txn), self._namespace, self._methods_in)
+
+    @strict
+    async def watch(self, *, after: str | None = None, timeout_s: Duration | None = None) -> AsyncWatcher[Document]:
+        time_s = checked_timeout(timeout_s, is_in_transaction=self._scope.buffer is not None)
+        return AsyncWatcher(await _run(self._scope, self._methods.watch(after)), time_s, partial(_run, self._scope))
 
     @strict
     def find(

@@ -16,6 +16,7 @@ from bson import ObjectId
 from zkv.client import guards, runners
 from zkv.client.documents.declared_models import DeclaredModels
 from zkv.client.documents.slow_query_log import log_slow_query
+from zkv.client.documents.watchers import Watcher, checked_timeout
 from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import Ask
 from zkv.client.shared_methods import defined_by
@@ -68,7 +69,7 @@ T = TypeVar("T")
 # The methods of databases and collections that a caller may use beside a transaction. A pipeline checks its last stage.
 _NO_PLAIN_WRITES: Final = frozenset(
     {"find", "find_one", "count_documents", "distinct", "aggregate", "index_information", "list_collection_names"}
-    | {"ensure_indexes"}
+    | {"ensure_indexes", "watch"}
 )
 compare_by(ENTRIES, tenants_in)
 
@@ -465,6 +466,16 @@ class Collection(CollectionAttributes[Ask]):
     def within(self, txn: Transaction) -> "Collection":
         """Return this collection in a transaction: `orders.within(txn).insert_one(order)`."""
         return Collection(_within(self._scope, txn), self._namespace, self._methods_in)
+
+    @strict
+    def watch(self, *, after: str | None = None, timeout_s: Duration | None = None) -> Watcher[Document]:
+        """Return an iterator over the changes of the documents from now on, or behind the token `after`.
+
+        It ends when no change has come for `timeout_s`. It raises HistoryGone if changes are lost or the collection is
+        dropped, and NoSuchTenant if its tenant is. A token of another collection or tenant raises InvalidWatchToken.
+        """
+        time_s = checked_timeout(timeout_s, is_in_transaction=self._scope.buffer is not None)
+        return Watcher(_run(self._scope, self._methods.watch(after)), time_s, partial(_run, self._scope))
 
     @strict
     def find(

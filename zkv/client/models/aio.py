@@ -1,18 +1,22 @@
 """Typed collections of the asyncio client. Their methods are defined in `methods`."""
 
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Sequence
+from functools import partial
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
 
 from zkv.client.documents.aio import AsyncCollection, AsyncDocumentCursor, _by_id_first, _run, _within
 from zkv.client.documents.blocking import Scope, like, strict
+from zkv.client.documents.watchers import AsyncWatcher, checked_timeout
 from zkv.client.models.blocking import FoundModels, PipelineResults, TypedCollection
 from zkv.client.models.indexes import Indexes
 from zkv.client.models.methods import Declaration, ModelMethods, TypedAttributes, require_no_options
 from zkv.client.models.values import Times
+from zkv.client.models.watching import watch_models
 from zkv.client.runners import AsyncAsk
 from zkv.client.shared_methods import twin_of
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.unawaited_writes import awaited_before_commit
+from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
 from zkv.documents.methods import CollationSpec, CursorReader, QueryBuilder, SortSpec, Spec
 from zkv.documents.store.layout.collection import Namespace
@@ -85,6 +89,13 @@ class AsyncTypedCollection(TypedAttributes[AsyncAsk, M]):
     ) -> "AsyncPipelineResults[Any]":
         reader, convert = self._pipeline(pipeline, into, collation)
         return AsyncPipelineResults(AsyncDocumentCursor(self._scope, reader), convert)
+
+    @strict
+    async def watch(self, *, after: str | None = None, timeout_s: Duration | None = None) -> AsyncWatcher[M]:
+        time_s = checked_timeout(timeout_s, is_in_transaction=self._scope.buffer is not None)
+        return AsyncWatcher(
+            await _run(self._scope, watch_models(self._methods, after)), time_s, partial(_run, self._scope)
+        )
 
     @strict
     def find(

@@ -1,14 +1,18 @@
 """Typed collections of the synchronous client. Their methods are defined in `methods`."""
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
 from zkv.client.documents.blocking import Collection, DocumentCursor, Scope, _by_id_first, _run, _within, like, strict
+from zkv.client.documents.watchers import Watcher, checked_timeout
 from zkv.client.models.indexes import Indexes
 from zkv.client.models.methods import Declaration, ModelMethods, TypedAttributes, require_no_options
 from zkv.client.models.values import Times
+from zkv.client.models.watching import watch_models
 from zkv.client.runners import Ask
 from zkv.client.transactions.blocking import Transaction
+from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
 from zkv.documents.methods import CollationSpec, CursorReader, QueryBuilder, SortSpec, Spec
 from zkv.documents.store.layout.collection import Namespace
@@ -79,6 +83,12 @@ class TypedCollection(TypedAttributes[Ask, M]):
         reader, convert = self._pipeline(pipeline, into, collation)
         _run(self._scope, reader.open())
         return PipelineResults(DocumentCursor(self._scope, reader), convert)
+
+    @strict
+    def watch(self, *, after: str | None = None, timeout_s: Duration | None = None) -> Watcher[M]:
+        """Return an iterator over the changes of the models, as `Collection.watch` does."""
+        time_s = checked_timeout(timeout_s, is_in_transaction=self._scope.buffer is not None)
+        return Watcher(_run(self._scope, watch_models(self._methods, after)), time_s, partial(_run, self._scope))
 
     @strict
     def find(

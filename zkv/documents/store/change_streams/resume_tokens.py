@@ -102,10 +102,11 @@ def _without_keys(cursor: str) -> str:
     if not cursor:
         return cursor
     table, ranges = decode_cursor(cursor)
-    return encode_cursor(table, [one._replace(position=_end_of_bucket(one.position)) for one in ranges])
+    return encode_cursor(table, [one._replace(position=end_of_bucket(one.position)) for one in ranges])
 
 
-def _end_of_bucket(position: bytes) -> bytes:
+def end_of_bucket(position: bytes) -> bytes:
+    """Replace the key in a position by the end of its key group."""
     at = position.find(SLASH, VERSION_BYTES)
     return position if at < 0 else position[:at] + after_prefix(SLASH)
 

@@ -10,6 +10,7 @@ changefeed keeps the earlier descriptions. They have these fields:
     places               in place of `updated`, if the values are large: where the state after the update has them
     ambiguous            the parts of those paths that a dot or a number makes ambiguous
     before               the document before the operation, if the collection keeps images; null: it is too large
+    kind                 the former tag of a document that is deleted or gets another one: see `former_kinds`
     undo                 turns the state after the operation into that before it: see `journal`
     lsid, txn, user      the transaction; the first description has them for all of its row
     at                   likewise, the stamp of a write from before commit times

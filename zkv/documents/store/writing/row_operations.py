@@ -16,6 +16,7 @@ from zkv.documents.store.catalogue.forms import TextSearch
 from zkv.documents.store.catalogue.index_library_versions import OtherLibrary
 from zkv.documents.store.catalogue.validators import WriteCheck, keeps_before, require_valid
 from zkv.documents.store.changes.descriptions import DELETE, INSERT, describe, with_key
+from zkv.documents.store.changes.former_kinds import recorded_tag, with_former_kind
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.changes.pre_images import with_image
 from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, sorted_entries
@@ -145,6 +146,8 @@ def _change_in(
         raise DocumentError(what, Code.CannotCreateIndex)
     if old is not None:
         description = description or describe(DELETE, old.exact["_id"])
+        if collection.records and (tag := recorded_tag(collection.records)) is not None:
+            description = with_former_kind(description, tag, old.document, None if new is None else new.document)
         if collection.validation and keeps_before(collection.validation):
             description = with_image(description, old.row.value)
     if collection.declared_key and list(collection.declared_key) != ["_id"]:

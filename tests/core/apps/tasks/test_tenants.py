@@ -138,7 +138,7 @@ def test_a_copy_keeps_its_jobs_and_runs_them_after_its_release(site: TaskSite) -
     waits = site.round_trips()
     site.pass_ms(5_000)
     assert (site.runs, site.round_trips() - waits < 5) == ([], True)
-    waiting = [("copy", "queued", one) for one in serial + ready]
+    waiting = [("copy", "held", one) for one in serial + ready]
     assert listed(site, "copy", "c" * 16) == sorted([("copy", "dead", dead), ("copy", "delayed", delayed), *waiting])
     assert site.do(tenant_jobs.release_jobs(Tenant(site.name, "copy"), KnownTenants()))
     site.await_runs(6, within_ms=2_000)

@@ -34,6 +34,8 @@ class Dispatcher(Generic[J]):
         """Let the next exchange store the ending of a job, and return its source. Each job needs exactly one call."""
         _, source = self._running.pop(id(job))
         source.ended.append(Ended(job, ending))
+        if source.turns is not None:
+            source.turns.ended(job)
         return source
 
     @property
@@ -43,7 +45,9 @@ class Dispatcher(Generic[J]):
 
     def has_work(self, idle: int) -> bool:
         """Whether an exchange has something to do, with this number of idle slots."""
-        return any(one.ended or one.delays_others or (idle and not one.is_drained) for one in self._sources)
+        return any(
+            one.ended or one.delays_others or (not one.is_drained and (idle or one.is_behind)) for one in self._sources
+        )
 
     def exchange(self, idle: int) -> Steps[Exchanged[J]]:
         """Store endings, and claim at most `idle` jobs. This waits for no job, and returns its errors.
@@ -69,6 +73,8 @@ class Dispatcher(Generic[J]):
         whole: Exchanged[J] = Exchanged([], [], [])
         for source, part in parts.items():
             self._running.update({id(job): (job, source) for job in part.jobs})
+            if source.turns is not None:
+                source.turns.started(part.jobs)
             whole.jobs.extend(part.jobs)
             whole.lost.extend(part.lost)
             whole.errors.extend(part.errors[:1])

@@ -33,6 +33,10 @@ class ReadAhead:
         """Whether the worker must look at the queue again, even if it has records left."""
         return self._around.now_ms() >= self._stale_ms
 
+    def is_older(self, surveys: int) -> bool:
+        """Whether the block was read this many intervals of surveys ago, or was given up."""
+        return self._around.now_ms() >= self._stale_ms + (surveys - 1) * self._around.survey_ms
+
     def choose(self, wanted: int) -> int:
         """Choose the next block, for `wanted` idle slots. Return the number of records to read for `fill`."""
         if len(self.rows) >= wanted or self.is_stale:
@@ -46,11 +50,19 @@ class ReadAhead:
         self._choice = int(self._around.random() * min(self._choices, page_rows / self._block_rows))
         return (self._choice + 1) * self._block_rows
 
-    def fill(self, ready: Sequence[ScanRow]) -> None:
-        """Keep the chosen block of these first records of the queue."""
+    def block_of(self, ready: Sequence[ScanRow]) -> list[ScanRow]:
+        """Return the chosen block of these first records."""
         block_rows = self._block_rows
         first = self._choice % max(ceil(len(ready) / block_rows), 1) * block_rows
-        self.rows = list(ready[first : first + block_rows])
+        return list(ready[first : first + block_rows])
+
+    def fill(self, ready: Sequence[ScanRow]) -> None:
+        """Keep the chosen block of these first records of the queue."""
+        self.keep(self.block_of(ready))
+
+    def keep(self, rows: list[ScanRow]) -> None:
+        """Keep these records, which were just read."""
+        self.rows = rows
         self._stale_ms = self._around.now_ms() + self._around.survey_ms
 
     def take(self, count: int) -> list[ScanRow]:

@@ -53,6 +53,12 @@ class Turns(Protocol[J]):
     def plan(self, slots: int, parts: Parts[J]) -> Steps[Plan]:
         """As `Source.plan`, but each source reports to its own entry of `parts`. This raises no ZkvError."""
 
+    def started(self, jobs: Sequence[J]) -> None:
+        """Note that these jobs hold slots."""
+
+    def ended(self, job: J) -> None:
+        """Note that a job has freed its slot."""
+
 
 class Ended(NamedTuple, Generic[J]):
     """An ending that is not stored yet. If it `was_sent`, it can have taken effect without a reply."""
@@ -79,6 +85,7 @@ class Source(ABC, Generic[J]):
         self.name = rows.name
         self.is_drained = False
         self.is_watched = False
+        self.is_behind = False  # each exchange makes further due jobs ready, also without an idle slot
         self.ended: list[Ended[J]] = []
         self.on_taken: Callable[[J], None] = lambda job: None
         self.turns: Turns[J] | None = None

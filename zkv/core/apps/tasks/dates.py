@@ -121,7 +121,7 @@ class DueTasks(DueJobs):
         self._time = time
 
     def move(self, timed: Sequence[ScanRow]) -> Steps[float]:
-        self.conditions = []
+        self.conditions, self.has_more = [], False
         if not timed:
             return inf
         first = yield from self._rows.front(self._rows.dates, 1)
@@ -130,7 +130,10 @@ class DueTasks(DueJobs):
         date_ms = self._rows.date_ms(timed[0][0])
         if look_ms == -inf and date_ms is not None and date_ms <= self._time.now_ms():
             return look_ms  # many jobs can share a date, and those that are moved next need no new estimates
-        return min(look_ms, (yield from super().move(timed)))
+        has_more_dates = self.has_more
+        look_ms = min(look_ms, (yield from super().move(timed)))
+        self.has_more |= has_more_dates
+        return look_ms
 
     def _move_dated(self, first_ms: int) -> Steps[float]:
         yield from self._time.compare_if_overdue()
@@ -139,14 +142,15 @@ class DueTasks(DueJobs):
             return self._around.now_ms() + _AGAIN_MS
         if first_ms > now_ms:
             return self._around.now_ms() + first_ms - now_ms
-        due = (yield from rows.front(rows.dates_until(now_ms), self._around.moved_jobs)).rows
+        front = yield from rows.front(rows.dates_until(now_ms), self._around.moved_jobs)
+        due = front.rows
         keys = [rows.timed.start + value for _, _, value in due]
         moves: list[AtomicOperation] = [Delete(key, version) for key, version, _ in due]
         for key, (value, version) in zip(keys, (yield from read_rows(rows.table, keys)), strict=True):
             if value is not None:  # a stored index row can have outlasted its job
                 moves += [Delete(key, version), *rows.after_delay((key, version, value))]
         if moves:
-            yield rows.batch(*moves)
+            self.has_more = (yield rows.batch(*moves)) is not None and front.position is not None
         return -inf
 
     def _after_delays(self, due: Sequence[ScanRow], queue_ms: int) -> Steps[Sequence[Sequence[AtomicOperation]]]:

@@ -1,8 +1,8 @@
 """A queue of tasks as the source of a worker's jobs."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from math import inf
-from typing import Any
+from typing import Any, NamedTuple
 
 from zkv.core.apps.queues.endings import Ending
 from zkv.core.apps.queues.rows import unchanged
@@ -22,6 +22,13 @@ from zkv.core.client.steps import Steps
 from zkv.core.formats import tasks
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange
 from zkv.core.shard.waiting.messages import CONDITIONS_MAX
+
+
+class Offer(NamedTuple):
+    """The number of a tenant's ready `jobs` and subqueues that were read ahead, and whether it can have more."""
+
+    jobs: int
+    has_more: bool
 
 
 class TaskSource(Source[TaskJob]):
@@ -85,6 +92,36 @@ class TaskSource(Source[TaskJob]):
         """Whether `look_ahead` must precede the next claim."""
         return self._ahead.is_stale or not self.offered
 
+    def is_older(self, surveys: int) -> bool:
+        """Whether the last look is this many intervals of surveys old, or has become useless."""
+        return self._ahead.is_older(surveys)
+
+    def offers(self) -> dict[str, Offer]:
+        """The tenants that are known to wait, by their IDs. It is empty until a look has shown each of them."""
+        has_more = self._has_more or self.offers_subqueues
+        return {"": Offer(self.offered, has_more)} if self.offered or has_more else {}
+
+    def has_freed_limits(self, offers: Mapping[str, Offer]) -> bool:
+        """Whether an ending can let a job of a tenant start that is not among the `offers`."""
+        records = [one.job.record for one in self.ended]
+        return any(record.is_counted and tasks.tenant_in(record.id) not in offers for record in records)
+
+    def look_at_each(self, block_rows: int, out: Exchanged[TaskJob]) -> Steps[None]:
+        """Read at least this many jobs of each tenant ahead."""
+        return self.look_ahead(out)
+
+    def plan_shares(self, shares: Mapping[str, int], out: Exchanged[TaskJob]) -> Steps[Plan]:
+        """As `plan_ahead`, with a number of slots for each tenant."""
+        return self.plan_ahead(sum(shares.values()), out)
+
+    def catch_up(self) -> Steps[None]:
+        """Make the next due jobs ready, while the source `is_behind`."""
+        timed = (yield from self._rows.front(self._rows.timed, 1)).rows
+        self.is_behind = False
+        if timed and timed[0][0] != self._rows.pause_key:
+            yield from self._due_jobs.move(timed)
+            self.is_behind = self._due_jobs.has_more
+
     def drop_rest(self, slots: int) -> None:
         """Forget the rest of a block that cannot fill these slots, if the next block can."""
         if self._has_more and len(self._ahead.rows) < slots:
@@ -92,17 +129,20 @@ class TaskSource(Source[TaskJob]):
 
     def look_ahead(self, out: Exchanged[TaskJob]) -> Steps[None]:
         """Read the next block."""
+        return self._look_ahead(self._ahead.block_rows_max, out)
+
+    def _look_ahead(self, block_rows: int, out: Exchanged[TaskJob]) -> Steps[None]:
         if any(one.job.record.is_counted for one in self.ended):
             yield from self._lower_counts(out)
         self.has_wasted |= bool(self._ahead.rows)
-        yield from self._look(self._ahead.block_rows_max)
+        yield from self._look(block_rows)
 
     def on_failure(self) -> None:
         """Note that a request of `look_ahead`, `plan_ahead` or a commit has failed."""
 
     def plan_ahead(self, wanted: int, out: Exchanged[TaskJob]) -> Steps[Plan]:
         """Plan the claim of up to `wanted` of the jobs that were read ahead."""
-        slots = max(int(wanted / 2 + self._around.random()), wanted - len(self._ahead.rows))
+        slots = self._slots_of_subqueues(wanted, len(self._ahead.rows))
         subqueues, self._subqueues.pending = self._subqueues.pending[:slots], self._subqueues.pending[slots:]
         visits = yield from self._subqueues.visit_all(subqueues, slots)
         of_subqueues = sum([len(visit.waiting) for visit in visits])
@@ -112,6 +152,9 @@ class TaskSource(Source[TaskJob]):
         ]
         has_more = self._has_more or self._subqueues.pending or any(visit.has_more for visit in visits)
         return Plan([*commits, self.commit(ready, out)], wanted if has_more else of_subqueues + len(ready))
+
+    def _slots_of_subqueues(self, wanted: int, ready: int) -> int:
+        return max(int(wanted / 2 + self._around.random()), wanted - ready)
 
     def upkeep(self, report: Report) -> list[Steps[None]]:
         return [self._renewals(report), self._schedules.keep_ticking(report)]
@@ -155,8 +198,11 @@ class TaskSource(Source[TaskJob]):
         """The conditions that hold until a job can have lost its worker."""
         return [unchanged(self._rows.workers, workers)]
 
+    def _block_of(self, ready: Sequence[ScanRow]) -> list[ScanRow]:
+        return self._ahead.block_of(ready)
+
     def _keep(self, ready: Page, *, has_moved: bool) -> Steps[None]:
-        self._ahead.fill(ready.rows)
+        self._ahead.keep(self._block_of(ready.rows))
         self._has_more = has_moved or ready.position is not None or len(ready.rows) > len(self._ahead.rows)
         self._expects_wakeups = has_moved or bool(self._subqueues.pending)
         self._ahead.rows = yield from self._changes.without_misplaced(self._ahead.take(len(self._ahead.rows)))

@@ -1,13 +1,18 @@
 """Reads the rows of a partition's queue tenant by tenant, so that no backlog hides the rows behind it."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from itertools import groupby
+from typing import Final
 
 from zkv.core.apps.queues.rows import Span
 from zkv.core.apps.queues.task_rows import Page, TaskRows
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps
 from zkv.core.formats import tenants
+from zkv.core.shard.atomic_batch import CheckRange
 from zkv.core.shardmap.partitioner import after_prefix
+
+_TENANTS_READ: Final = 16  # then `read_each` stops, and its next call continues with the other tenants
 
 
 class TenantCycle:
@@ -30,6 +35,12 @@ class TenantCycle:
         """The first key behind the rows of the tenant that has this one."""
         return after_prefix(key[: len(self._section.start) + tenants.ID_DIGITS])
 
+    def by_tenant(self, rows: Sequence[ScanRow]) -> dict[str, list[ScanRow]]:
+        """Group rows among which those of a tenant are adjacent."""
+        first = len(self._section.start)
+        groups = groupby(rows, lambda row: row[0][first : first + tenants.ID_DIGITS])
+        return {tenant_id.decode(errors="replace"): list(own) for tenant_id, own in groups}
+
     def move_on(self, served: bytes | None) -> None:
         """Let the next read begin behind the tenant of this row, or with None at the first tenant."""
         self._position = self._section.start if served is None else self.after_tenant(served)
@@ -45,6 +56,29 @@ class TenantCycle:
             return later
         earlier = yield from self.read_span(Span(self._section.start, self._position), rows_max - len(later.rows))
         return Page([*later.rows, *earlier.rows], earlier.position, [*later.conditions, *earlier.conditions])
+
+    def read_each(self, rows_max: int) -> Steps[tuple[Page, set[str]]]:
+        """Read up to `rows_max` wanted rows of each of the next tenants. Also return the tenants that can have more."""
+        found: list[ScanRow] = []
+        conditions, cut, count = list[CheckRange](), set[str](), 0
+        for start, end in (self._position, self._section.end), (self._section.start, self._position):
+            position = start
+            while position < end:
+                if count >= _TENANTS_READ:
+                    self._position = position
+                    return Page(found, position, conditions), cut
+                page = yield from self.read_span(Span(position, end), rows_max)
+                conditions += page.conditions
+                groups, position = self.by_tenant(page.rows), end
+                if page.position is not None and len(groups) > 1:  # the next page begins with the last tenant
+                    position = groups.popitem()[1][0][0]
+                elif page.position is not None:
+                    cut.update(groups)
+                    position = self.after_tenant(page.rows[0][0])
+                found += [row for own in groups.values() for row in own]
+                count += len(groups)
+        self._position = self._section.start
+        return Page(found, None, conditions), cut
 
     def read_span(self, span: Span, rows_max: int) -> Steps[Page]:
         """Read the first wanted rows of a span. The conditions leave out what it has skipped."""

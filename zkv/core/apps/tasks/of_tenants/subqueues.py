@@ -64,7 +64,10 @@ class TenantLimits(ChangedLimits):
 
 
 class TenantSubqueues(Subqueues):
-    """The tenants take turns, and so do the subqueues of a tenant that has more wakeups than one look reads."""
+    """The tenants take turns, and so do the subqueues of a tenant that has more wakeups than one look reads.
+
+    While `reads_each` is set, a look adds the subqueues of each tenant that has none among the pending ones.
+    """
 
     _changes: TenantLimits
 
@@ -77,14 +80,17 @@ class TenantSubqueues(Subqueues):
         changes: TenantLimits,
     ) -> None:
         super().__init__(rows, known, around, held, changes)
+        self.reads_each = False
         self._barred: Container[str] = held.barred
         self._cycle = TenantCycle(rows, rows.wakeups, self._next_wanted)
         self._resumes: dict[str, bytes] = {}  # by the ID of a tenant with many wakeups: the next one to read
 
     def look(self) -> Steps[list[CheckRange]]:
+        cycle, most = self._cycle, min(WAKEUPS_AT_A_TIME, self._around.page_rows)
+        if self.reads_each:
+            return (yield from self._look_at_each(most))
         if self.pending:
             return []
-        cycle, most = self._cycle, min(WAKEUPS_AT_A_TIME, self._around.page_rows)
         found, position, conditions = yield from cycle.read(most)
         if position is None:
             self._resumes.clear()
@@ -92,13 +98,28 @@ class TenantSubqueues(Subqueues):
         else:
             cycle.move_on(found[-1][0])
             found = yield from self._resumed(found, position, most)
+        self._add(found)
+        return list(conditions)
+
+    def _look_at_each(self, most: int) -> Steps[list[CheckRange]]:
+        page, cut = yield from self._cycle.read_each(most)
+        self._resumes = {one: key for one, key in self._resumes.items() if one in cut or page.position is not None}
+        waiting, found = set(map(tasks.tenant_in, self.pending)), list[ScanRow]()
+        if page.position is not None:  # the other tenants have their turn, which also limits the pending ones
+            waiting, self.pending = set(), []
+        for tenant_id, own in self._cycle.by_tenant(page.rows).items():
+            if tenant_id not in waiting:
+                found += (yield from self._resumed(own, own[-1][0] + b"\0", most)) if tenant_id in cut else own
+        self._add(found)
+        return list(page.conditions)
+
+    def _add(self, found: Sequence[ScanRow]) -> None:
         for key, version, _ in found:
             self.pending.append(key.removeprefix(self._rows.wakeups.start).decode(errors="replace"))
             self._note_version(self.pending[-1], version)
         self.pending.sort(key=lambda _: self._around.random())
         if not self.pending:
             self._contended.clear()
-        return list(conditions)
 
     def _resumed(self, found: Sequence[ScanRow], position: bytes, most: int) -> Steps[Sequence[ScanRow]]:
         """The page has ended in the wakeups of its last tenant. Replace them by those that have waited longest."""

@@ -1,11 +1,14 @@
 """An invoicing service in which each customer is a tenant of zkv. See docs/guides/tenants.md."""
 
+import json
+from collections.abc import AsyncIterator
 from hashlib import sha256
 from typing import Annotated
 from uuid import UUID
 
 from fastapi import APIRouter, Depends, FastAPI, Header, HTTPException, Request
-from fastapi.responses import JSONResponse
+from fastapi.encoders import jsonable_encoder
+from fastapi.responses import JSONResponse, StreamingResponse
 from pydantic import BaseModel, Field, PositiveInt
 from starlette.datastructures import Headers
 from starlette.types import Scope
@@ -13,6 +16,7 @@ from starlette.types import Scope
 import zkv
 
 TENANT_NAME = r"^[a-z0-9-]{1,40}$"
+IDLE_S = 25.0  # then a live list ends its response, and the browser reconnects
 
 
 class Signup(BaseModel):
@@ -137,6 +141,27 @@ async def show_invoice(invoice_id: UUID) -> Invoice:
     if invoice is None:
         raise HTTPException(404, "no such invoice")
     return invoice
+
+
+@for_users.get("/live")
+async def show_live_list(last_event_id: Annotated[str | None, Header()] = None) -> StreamingResponse:
+    """Send all invoices and then each change, or only the changes after the last event of an earlier response."""
+
+    def event(name: str, data: object, token: str) -> str:
+        return f"event: {name}\ndata: {json.dumps(jsonable_encoder(data))}\nid: {token}\n\n"
+
+    async def events() -> AsyncIterator[str]:
+        try:
+            async with await invoices.watch(after=last_event_id or None, timeout_s=IDLE_S) as watcher:
+                if not last_event_id:
+                    yield event("list", await invoices.find().to_list(), watcher.token)
+                async for change in watcher:
+                    yield event(change.operation, change.document or {"id": change.id}, change.token)
+                yield event("idle", None, watcher.token)
+        except (zkv.HistoryGone, zkv.InvalidWatchToken, zkv.NoSuchTenant):
+            yield event("reset", None, "")  # without an id, the next request gets the list
+
+    return StreamingResponse(events(), media_type="text/event-stream")
 
 
 @for_users.get("/total")

@@ -9,8 +9,9 @@ from tests.docs.pages import ROOT, blocks_of
 from tests.examples.running_invoicing import SOURCE
 
 
-def test_guide_shows_the_code_of_the_service() -> None:
-    shown = [block.code for block in blocks_of(ROOT / "docs/guides/tenants.md") if "invoicing" in block.note]
+@pytest.mark.parametrize("guide", ["tenants", "watching"])
+def test_guide_shows_the_code_of_the_service(guide: str) -> None:
+    shown = [block.code for block in blocks_of(ROOT / f"docs/guides/{guide}.md") if "invoicing" in block.note]
     assert shown
     assert [code for code in shown if code not in (SOURCE / "invoicing.py").read_text()] == []
 

@@ -1,4 +1,4 @@
-"""A watcher returns each change of its collection once and in order, or raises an error (rule 112)."""
+"""A watcher returns each change of its collection once and in order, or raises an error (rule 115)."""
 
 import random
 import re
@@ -113,6 +113,14 @@ def test_a_creation_during_the_start_is_not_missed(namespace):
         watch = opening.finish()
         shop.add(2)
         assert shop.ids(watch)[-1:] == [2]
+
+
+def test_a_creation_during_a_long_pause_is_not_missed():
+    shop = Watched(exists=False)
+    watch = shop.watch()
+    shop.add(1)
+    shop.wait(600)
+    assert shop.ids(watch) == [1]
 
 
 @present_or_not

@@ -1,4 +1,4 @@
-"""Follows the documents of one collection for `watch` of the Python client (rule 112).
+"""Follows the documents of one collection for `watch` of the Python client (rule 115).
 
 It takes the events of `TimeOrder`, as a change stream does. But it has no event for a drop or a rename: a caller's list
 is wrong after these, so it raises an error. Before the collection exists, it reads no changes. It keeps a cursor in the

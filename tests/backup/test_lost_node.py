@@ -6,14 +6,18 @@ from tests.backup.simulated import Backup, put
 from zkv.backup.points.recording import record_point
 from zkv.core.client.transactions.shard_calls import ShardCall, ShardCalls
 from zkv.core.shard.read_views.messages import ResumeWrites, SnapshotPage
-from zkv.errors import Unavailable
+from zkv.errors import SnapshotGone, Unavailable
 from zkv.lab.sim.processes.operation import SimOperation
 
 pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
 
 
-@pytest.mark.parametrize("unanswered", [ResumeWrites, SnapshotPage])
-def test_point_does_not_wait_for_a_node_that_is_down(unanswered: type, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("unanswered", "returns"), [(ResumeWrites, False), (SnapshotPage, False), (SnapshotPage, True)]
+)
+def test_point_does_not_wait_for_a_lost_node(unanswered: type, returns: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    """One slow greeting, as of a node that starts, makes the client allow for pages as on a distant link."""
+    monkeypatch.setattr(ShardCalls, "pages_ms", lambda calls: 33_000)
     site, start, asked = Backup(), ShardCalls.start, []
 
     def noting(calls: ShardCalls, call: ShardCall, now_ms: int) -> None:
@@ -27,11 +31,13 @@ def test_point_does_not_wait_for_a_node_that_is_down(unanswered: type, monkeypat
     began_ms = site.now_ms()
     operation = SimOperation(site.world, site.other, record_point(site.recorder, site.last), lambda: 30_000)
     site.until(lambda: bool(asked))
-    next(node for node in site.cluster.nodes if node.name == asked[0]).kill()
+    (lost := next(node for node in site.cluster.nodes if node.name == asked[0])).kill()
+    if returns:
+        lost.start()
     try:
         site.until(lambda: not operation.is_running)
         point = operation.result
-    except Unavailable:
+    except (Unavailable, SnapshotGone):
         point = site.point()
-    assert site.now_ms() - began_ms < 8_000
+    assert site.now_ms() - began_ms < 3_000
     assert site.values(point) == {b"a": b"v"}

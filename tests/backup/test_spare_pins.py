@@ -10,6 +10,7 @@ from zkv.core.client import admin
 from zkv.core.client import operations as op
 from zkv.core.client.large_values.reads import read_range
 from zkv.core.client.large_values.uploads import Upload
+from zkv.core.client.read_views.ranges import take_snapshot
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.snapshot_requests import CloseRequest, SnapshotRequest, TableReader
 from zkv.core.node.read_views.pin import Pin
@@ -64,6 +65,20 @@ def test_follower_continues_with_the_rows_of_the_same_moment(site: Backup, retur
     reading.read(30)
     restart(site, reading.leader) if returns else reading.leader.kill()
     assert reading.read() == sorted(ROWS.items())
+
+
+@pytest.mark.parametrize("returns", [True, False])
+def test_follower_continues_the_direct_reads_of_a_tenants_backup(site: Backup, returns: bool) -> None:
+    site.do(op.mput(ROWS, table=TABLE))
+    snapshot = site.run(take_snapshot(TABLE, wants_spares=True))
+    site.do(op.mput(dict.fromkeys(ROWS, b"later"), table=TABLE))
+    pages, key = snapshot.pages(b""), min(ROWS)
+    rows = list(site.run(pages.next()))
+    leader = next(node for node in site.cluster.nodes if node.name == snapshot._pins[0].node)
+    restart(site, leader) if returns else leader.kill()
+    rows += site.run(pages.all())
+    assert [(key, value) for key, _, value in rows] == sorted(ROWS.items())
+    assert site.run(snapshot.read([key]))[key][1] == ROWS[key]
 
 
 @pytest.mark.parametrize("phase", ["preparing", "applying"])

@@ -15,6 +15,7 @@ SMALL = {
     "age": ("--minutes 0.3", "period"),
     "atomic_work": ("--only saq", ""),
     "backup": ("--rows 5000", ""),
+    "backup_kills": ("--kills 3", "failover"),
     "block_chaos": ("--mb 20 --seeds 1", ""),
     "block_costs": ("--mb 10", ""),
     "collection": ("--megabytes 40 --kill-every-s 2", "by gateway"),

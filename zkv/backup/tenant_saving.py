@@ -36,7 +36,7 @@ def header_for(tenant: Tenant, created_s: int) -> TenantHeader:
 def save_tenant(tenant: Tenant, write: Write) -> Steps[None]:
     """Pass the tenant's rows to `write`, as pieces of the table of `header_for`. Raises NoSuchTenant."""
     try:
-        snapshot = yield from take_snapshot(apps.TABLE, apps.app_prefix(tenant.partition))
+        snapshot = yield from take_snapshot(apps.TABLE, apps.app_prefix(tenant.partition), wants_spares=True)
     except NoSuchTable:
         raise tenant.missing() from None
     yield from _save(snapshot, tenant, write)

@@ -39,6 +39,7 @@ from zkv.core.shard.grants.messages import CachedRead
 from zkv.core.shard.grants.reservations import EndReservation, Reserve
 from zkv.core.shard.large_values.read_groups import ReadPiece
 from zkv.core.shard.read_views import messages as views
+from zkv.core.shard.read_views import spares
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.stamped_reads import StampedRead, StampedReserve
 from zkv.core.shard.transactions.records import Participant
@@ -169,6 +170,16 @@ def test_changes_and_backups_need_the_whole_table(nodes: AppNodes) -> None:
     changes = ReadChanges(*HEAD, OWN, after_prefix(OWN), OWN, bytes(8), 1_000)
     for group in (changes, views.SnapshotPage(*HEAD, 7, pin(nodes).node, 1), views.PinChanges(*HEAD, 8, 1_000, ())):
         assert "it needs `read` on documents" in repr(answer(nodes, nodes.first, group))
+
+
+def test_the_backup_of_a_tenant_may_share_its_pin_but_not_read_all_of_it(nodes: AppNodes) -> None:
+    node = pin(nodes).node
+    shared = answer(nodes, nodes.first, spares.SharePin(*HEAD, 7, node))
+    assert isinstance(shared, spares.StatePinned)
+    assert nodes.permits(spares.PinSpare(*HEAD, 8, node, shared.state, ()))
+    assert nodes.permits(views.ReadPinned(*HEAD, 8, node, (OWN + b"/d1",)))
+    assert not nodes.permits(views.ReadPinned(*HEAD, 8, node, (FOREIGN + b"/d1",)))
+    assert not nodes.permits(spares.PageAfter(*HEAD, 8, node, shared.state, b""))
 
 
 def test_a_new_collection_is_usable_at_once(nodes: AppNodes) -> None:

@@ -104,9 +104,9 @@ class Snapshot:
         return self._pins[bisect_right(self._pins, key, key=lambda pin: pin.info.start) - 1]
 
 
-def take_snapshot(table: str, prefix: bytes = b"") -> Steps[Snapshot]:
-    """Take a snapshot of the shards that have keys with this prefix."""
-    return Snapshot((yield SnapshotRequest([table], prefix=prefix)))
+def take_snapshot(table: str, prefix: bytes = b"", *, wants_spares: bool = False) -> Steps[Snapshot]:
+    """Take a snapshot of the shards that have keys with this prefix. For `wants_spares`, see SnapshotRequest."""
+    return Snapshot((yield SnapshotRequest([table], prefix=prefix, wants_spares=wants_spares)))
 
 
 def first_bytes(value: StoredValue) -> bytes:

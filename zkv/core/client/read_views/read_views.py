@@ -185,10 +185,7 @@ class ReadViews:
         elif isinstance(request, PageRequest):
             self._read(request, now_ms)
         elif isinstance(request, DirectRequest):
-            done = partial(self._end_direct_read, request)
-            self._calls.start(
-                ShardCall(request.pin.info, request.pin.node, request.make, done, request.deadline_ms), now_ms
-            )
+            self._read_directly(request, now_ms)
         elif isinstance(request, DigestCall):
             self._send_for_digest(request)
         else:
@@ -214,6 +211,10 @@ class ReadViews:
         """Pass a reply to the snapshot call that awaits it. Returns False if there is no such call."""
         self._now_ms = now_ms
         return self._calls.receive(reply, now_ms)
+
+    def connection_lost(self, address: str) -> None:
+        """Stop waiting long for the pages that were to arrive from this address."""
+        self._calls.connection_lost(address)
 
     def next_ms(self) -> int:
         """When `tick` is due."""
@@ -511,20 +512,26 @@ class ReadViews:
             if any(has_header(row) for _, row in rows):
                 self._reads_in_pieces.append((request, request.deadline_ms - now_ms))
             else:
-                self._end_read(request, reply, node)
+                self._end_read(request, node, reply)
 
         call = ShardCall(info, node, make, done, request.deadline_ms)
         call.ends_if_down = kept is not None and kept.is_of_changes
         self._calls.start(call, now_ms)
 
-    def _end_read(self, request: PageRequest, reply: CallResult, node: NodeId) -> None:
+    def _end_read(self, request: PageRequest, node: NodeId, reply: CallResult) -> None:
         self._results.complete(request.token, _page_of(reply, node))
 
-    def _end_direct_read(self, request: DirectRequest, reply: CallResult) -> None:
-        if isinstance(reply, PinnedPage):
-            self._results.complete(request.token, reply)
+    def _read_directly(self, request: DirectRequest, now_ms: int) -> None:
+        info, leader, kept = request.pin.info, request.pin.node, self._kept.get(request.snapshot)
+        done = partial(self._end_direct_read, request)
+        if kept is not None and kept.spares is not None and (one := kept.spares.shards[info.shard]).state is not None:
+            kept.spares.read_directly(one, request.make, request.deadline_ms, done)
         else:
-            self._results.complete(request.token, _error_of(reply, request.pin.node))
+            call = ShardCall(info, leader, partial(request.make, leader), partial(done, leader), request.deadline_ms)
+            self._calls.start(call, now_ms)
+
+    def _end_direct_read(self, request: DirectRequest, node: NodeId, reply: CallResult) -> None:
+        self._results.complete(request.token, reply if isinstance(reply, PinnedPage) else _error_of(reply, node))
 
 
 def _opened(attempt: _Attempt) -> OpenSnapshot:

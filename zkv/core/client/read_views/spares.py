@@ -1,7 +1,8 @@
 """Pins the shards of a backup on their followers too, and reads each from a node that still has it (rule 35).
 
-Each request for a page names the pinned entry and the last key that was read, so any such node can continue. The client
-releases each finished shard, and reminds restarted nodes to keep replaced large values.
+Each request for a page names the pinned entry and the last key that was read, so any such node can continue. A
+direct read names no entry, so it goes only to nodes that can have pinned no other one. The client releases each
+finished shard, and reminds restarted nodes to keep replaced large values.
 """
 
 from collections.abc import Callable
@@ -10,7 +11,7 @@ from typing import Final
 
 from zkv.core.client.transactions.shard_calls import CallResult, MakeGroup, ShardCall, ShardCalls
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.read_views.messages import SnapshotRows
+from zkv.core.shard.read_views.messages import DirectRead, SnapshotRows
 from zkv.core.shard.read_views.spares import (
     KeepPieces,
     PageAfter,
@@ -28,14 +29,15 @@ _PATIENCE_MS: Final = 5_000  # until another node is asked for a page, which mus
 _KEEP_PIECES_MS: Final = 500  # well below the time for which a restarted node keeps replaced pieces by itself
 _MS_PER_NOTICE: Final = 3  # limits the rate of KeepPieces if there are many tables
 
-PageDone = Callable[[CallResult, NodeId], None]
+PageDone = Callable[[NodeId, CallResult], None]
+MakeRead = Callable[[NodeId, int, int], PageAfter | DirectRead]  # gets the node, the id and the remaining time
 
 
 class SharedShard:
     """One shard of a backup. `nodes` may have pinned it: first the leader, and then the followers.
 
     `state` is None until the leader has reported it. `sources` has the nodes that have not reported the loss of the
-    pin, and the first one is asked for pages.
+    pin, and the first one is asked for pages. With `may_differ`, the followers were asked to pin without a state.
     """
 
     def __init__(self, info: ShardDescriptor, nodes: list[NodeId], committed: tuple[TransactionId, ...]) -> None:
@@ -44,13 +46,14 @@ class SharedShard:
         self.committed = committed
         self.sources = list(nodes)
         self.state: PinnedState | None = None
-        self.spare_states: list[PinnedState] = []
+        self.spare_states: dict[NodeId, PinnedState] = {}
+        self.may_differ = False
         self.unanswered = 0
 
     @property
     def has_spare(self) -> bool:
         """Whether a follower has pinned the same state as the leader."""
-        return self.state in self.spare_states
+        return self.state in self.spare_states.values()
 
 
 class Spares:
@@ -85,6 +88,7 @@ class Spares:
             make = self._make(SharePin, one.info, one.nodes[0])
             replied = partial(self._shared, one, deadline_ms, done, at_once)
             self._start(one, ShardCall(one.info, one.nodes[0], make, replied, deadline_ms))
+            one.may_differ = at_once
             if at_once:
                 self._ask_followers(one, deadline_ms, done)
 
@@ -104,11 +108,11 @@ class Spares:
     def _ask_followers(self, one: SharedShard, deadline_ms: int, done: Callable[[], None]) -> None:
         for node in one.nodes[1:]:
             make = self._make(PinSpare, one.info, node, one.state, one.committed)
-            self._start(one, ShardCall(one.info, node, make, partial(self._pinned, one, done), deadline_ms))
+            self._start(one, ShardCall(one.info, node, make, partial(self._pinned, one, node, done), deadline_ms))
 
-    def _pinned(self, one: SharedShard, done: Callable[[], None], reply: CallResult) -> None:
+    def _pinned(self, one: SharedShard, node: NodeId, done: Callable[[], None], reply: CallResult) -> None:
         if isinstance(reply, StatePinned):
-            one.spare_states.append(reply.state)
+            one.spare_states[node] = reply.state
         self._answered(one, done)
 
     def _answered(self, one: SharedShard, done: Callable[[], None]) -> None:
@@ -129,29 +133,45 @@ class Spares:
         """Read the page after this key from any node that has it. After the last page, all nodes drop the rows."""
         if not after:
             one.sources.sort(key=lambda node: self._silences.get(node, 0))
-        patience_ms = _PATIENCE_MS + self._calls.pages_ms()
-        self._ask(one, after, deadline_ms, done, max(1, min(patience_ms, (deadline_ms - self._now_ms()) // 3)))
+        self._read(one, partial(self._page_after, one, after), deadline_ms, done)
 
-    def _ask(self, one: SharedShard, after: bytes, deadline_ms: int, done: PageDone, patience_ms: int) -> None:
+    def _page_after(self, one: SharedShard, after: bytes, node: NodeId, number: int, budget_ms: int) -> PageAfter:
+        assert one.state is not None
+        return PageAfter(
+            number, one.info.shard, one.info.range_version, budget_ms, self._snapshot, node, one.state, after
+        )
+
+    def read_directly(self, one: SharedShard, make: MakeRead, deadline_ms: int, done: PageDone) -> None:
+        """Send a DirectRead to any node that has the leader's state."""
+        if one.may_differ:
+            one.sources = [
+                node for node in one.sources if node == one.nodes[0] or one.spare_states.get(node) == one.state
+            ] or one.nodes[:1]
+        self._read(one, make, deadline_ms, done)
+
+    def _read(self, one: SharedShard, make: MakeRead, deadline_ms: int, done: PageDone) -> None:
+        patience_ms = _PATIENCE_MS + self._calls.pages_ms()
+        self._ask(one, make, deadline_ms, done, max(1, min(patience_ms, (deadline_ms - self._now_ms()) // 3)))
+
+    def _ask(self, one: SharedShard, make: MakeRead, deadline_ms: int, done: PageDone, patience_ms: int) -> None:
         node = one.sources[0]
 
         def replied(reply: CallResult) -> None:
             others = [other for other in one.sources if other != node]
             if isinstance(reply, SnapshotRows) and reply.is_gone and others:
                 one.sources = others
-                self._ask(one, after, deadline_ms, done, patience_ms)
+                self._ask(one, make, deadline_ms, done, patience_ms)
             elif isinstance(reply, str) and self._now_ms() < deadline_ms:
                 one.sources = [*others, node]  # the node may only be slow
                 self._silences[node] = self._silences.get(node, 0) + 1
-                self._ask(one, after, deadline_ms, done, 2 * patience_ms)
+                self._ask(one, make, deadline_ms, done, 2 * patience_ms)
             else:
                 if isinstance(reply, SnapshotRows) and not reply.more:
                     self._release(one)
-                done(reply, node)
+                done(node, reply)
 
         until_ms = min(deadline_ms, self._now_ms() + patience_ms) if len(one.sources) > 1 else deadline_ms
-        make = self._make(PageAfter, one.info, node, one.state, after)
-        self._calls.start(ShardCall(one.info, node, make, replied, until_ms), self._now_ms())
+        self._calls.start(ShardCall(one.info, node, partial(make, node), replied, until_ms), self._now_ms())
 
     def _release(self, one: SharedShard) -> None:
         for node in one.nodes:

@@ -1,7 +1,7 @@
 """Sends the requests of snapshots to single nodes. Each is repeated until its reply, which is harmless."""
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from zkv import limits
 from zkv.core.client.attempts import NEVER
@@ -12,7 +12,7 @@ from zkv.core.client.retry_policy import attempt_ms, budget_of
 from zkv.core.client.state import ClientState
 from zkv.core.link_waits import transfer_ms, within_timeout
 from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Reason, Rejected
-from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.descriptor import ShardDescriptor, leader_of
 from zkv.core.shard.read_views.messages import (
     PauseWrites,
     PinnedGroup,
@@ -35,11 +35,25 @@ CallResult = PinReply | AccessDeniedError | str  # the reply, or why there is no
 Done = Callable[[CallResult], None]
 
 
+class _Route(NamedTuple):
+    """What the client knows about the way to a pinned shard. If this changes, a request can have been lost."""
+
+    target: RequestTarget | str
+    node: NodeState | None
+    leader: NodeId
+
+    @property
+    def is_direct(self) -> bool:
+        return not isinstance(self.target, str) and not self.target.forwarding
+
+
 class ShardCall:
     """One request of a snapshot to `node`, which `make` builds. `done` gets the outcome.
 
     If `node` is "", the request goes to the shard's leader, and a rejection ends the call. With `ends_if_down`, it is
-    not repeated once the map shows `node` as down.
+    not repeated once the map shows `node` as down, or once `node` has no connection and another node leads the shard.
+
+    A request is not repeated before `patient_ms`, which for a page allows for a slow link, unless its `route` changes.
     """
 
     __slots__ = (
@@ -53,6 +67,8 @@ class ShardCall:
         "make",
         "next_ms",
         "node",
+        "patient_ms",
+        "route",
         "sent",
     )
 
@@ -68,6 +84,8 @@ class ShardCall:
         self.lost = 0  # attempts without a reply
         self.detail = ""
         self.sent = ("", 0)  # the address and time of an unanswered request for a page
+        self.patient_ms = 0
+        self.route: _Route | None = None
 
 
 class DigestCall(Request[object]):
@@ -136,12 +154,18 @@ class ShardCalls:
             self._calls.pop(call, None)
         self._sent = {number: call for number, call in self._sent.items() if call in self._calls}
 
+    def connection_lost(self, address: str) -> None:
+        """End the long wait for the pages that were to arrive from this address."""
+        for call in self._calls:
+            if call.sent[0] == address:
+                call.patient_ms = 0
+
     def tick(self, now_ms: int) -> None:
         """Repeat the requests without a reply, and end those that are late."""
         for call in list(self._calls):
             if call.deadline_ms <= now_ms and call in self._calls:
                 self._end(call, call.detail or "no reply")
-            elif call.next_ms <= now_ms and self._liveness.is_transferring(*call.sent, now_ms):
+            elif call.next_ms <= now_ms and self._may_be_on_its_way(call, now_ms):
                 call.next_ms = now_ms + LOOK_AGAIN_MS
             elif call.next_ms <= now_ms and call in self._calls:
                 self._repeat(call, now_ms)
@@ -155,7 +179,7 @@ class ShardCalls:
             if isinstance(reply, PinReply):
                 self._end(call, reply)
             return True
-        call.sent = ("", 0)
+        call.sent, call.patient_ms = ("", 0), 0
         if reply.descriptor is not None:
             self._map_cache.learn(reply.descriptor)
         if reply.reason in (Reason.STALE_RANGE, Reason.NO_SHARD):
@@ -172,10 +196,24 @@ class ShardCalls:
         self.drop([call])
         call.done(result)
 
+    def _may_be_on_its_way(self, call: ShardCall, now_ms: int) -> bool:
+        if now_ms >= call.patient_ms:
+            return self._liveness.is_transferring(*call.sent, now_ms)
+        route = self._route(call, now_ms)
+        if call.ends_if_down and route is not None and not route.is_direct:
+            self._liveness.check_map(now_ms)
+        return route == call.route
+
+    def _route(self, call: ShardCall, now_ms: int) -> _Route | None:
+        shard_map = self._map_cache.map
+        if shard_map is None:
+            return None
+        node, leader = shard_map.nodes.get(call.node), leader_of(shard_map.shards.get(call.info.shard))
+        return _Route(self._target(call.info, call.node, now_ms), None if node is None else node.state, leader)
+
     def _repeat(self, call: ShardCall, now_ms: int) -> None:
-        if call.ends_if_down and (shard_map := self._map_cache.map) is not None:
-            node = shard_map.nodes.get(call.node)
-            if node is not None and node.state is NodeState.DOWN:
+        if call.ends_if_down and (route := self._route(call, now_ms)) is not None:
+            if route.node is NodeState.DOWN or (not route.is_direct and route.leader not in ("", call.node)):
                 self._end(call, f"{call.node} is down")
                 return
             self._liveness.check_map(now_ms)
@@ -196,10 +234,14 @@ class ShardCalls:
         self._outbox.add_group(target, group, GROUP_BYTES + key_bytes)
         endpoint = self._endpoints.by_address[target.address]
         reply_ms = attempt_ms(endpoint.reply_ms, call.lost)
+        call.next_ms = call.patient_ms = now_ms + reply_ms
         if isinstance(group, SnapshotPage | PageAfter | ReadPinned | ScanPinned):
             call.sent = (target.address, now_ms)
-            reply_ms = within_timeout(reply_ms + self.pages_ms(), reply_ms, call.deadline_ms - now_ms)
-        call.next_ms = now_ms + reply_ms
+            call.patient_ms = now_ms + within_timeout(reply_ms + self.pages_ms(), reply_ms, call.deadline_ms - now_ms)
+        if call.ends_if_down:
+            call.next_ms = now_ms + LOOK_AGAIN_MS
+        if call.next_ms < call.patient_ms:
+            call.route = self._route(call, now_ms)
         call.lost += 1
 
     def _target(self, info: ShardDescriptor, node: NodeId, now_ms: int) -> RequestTarget | str:

@@ -21,7 +21,7 @@ from zkv.core.shard.read_views.messages import (
 )
 from zkv.core.shard.transactions.records import TransactionId, masked
 from zkv.errors import InvalidRequest
-from zkv.ids import ShardId, TableId
+from zkv.ids import NodeId, ShardId, TableId
 
 
 class SnapshotEntry(NamedTuple):
@@ -36,8 +36,8 @@ class SnapshotEntry(NamedTuple):
 class SnapshotRequest(Request[OpenSnapshot]):
     """Take a snapshot of these tables; () means all. The client renews it until it is closed.
 
-    With `wants_spares`, followers pin the rows too, so that a reader of headers outlasts the restart of a node. With a
-    `prefix` of partition keys, the snapshot may lack the shards that own no such key.
+    With `wants_spares`, followers pin the rows too, so that direct reads and a reader of headers outlast the restart of
+    a node. With a `prefix` of partition keys, the snapshot may lack the shards that own no such key.
     """
 
     __slots__ = ("prefix", "tables", "wants_spares")
@@ -135,9 +135,9 @@ class DirectRequest(Request[PinnedPage]):
         self.pin = pin
         self.wanted = wanted
 
-    def make(self, number: int, budget_ms: int) -> DirectRead:
-        """Build the message for one attempt."""
-        common = (number, self.pin.info.shard, self.pin.info.range_version, budget_ms, self.snapshot, self.pin.node)
+    def make(self, node: NodeId, number: int, budget_ms: int) -> DirectRead:
+        """Build the message for one attempt at this node."""
+        common = (number, self.pin.info.shard, self.pin.info.range_version, budget_ms, self.snapshot, node)
         if isinstance(self.wanted, list):
             return ReadPinned(*common, tuple(self.wanted))
         return ScanPinned(*common, *self.wanted)

@@ -24,6 +24,7 @@ class MockS3(ThreadingHTTPServer):
         self.objects: dict[str, bytes] = {}
         self.metadata: dict[str, dict[str, str]] = {}
         self.uploads: dict[str, tuple[dict[str, str], dict[int, bytes]]] = {}
+        self.refused: dict[str, str] = {}  # the error code with which each read of an object fails
         self.requests: list[tuple[str, str]] = []
         self.is_lost: Callable[[str, str], bool] = lambda operation, name: False
         self.has_lost, self.closing = threading.Event(), threading.Event()
@@ -92,6 +93,8 @@ class _Handler(BaseHTTPRequestHandler):
         return 200, self.server.objects[self.name], modified | self.server.metadata.get(self.name, {})
 
     def on_get(self) -> Reply:
+        if code := self.server.refused.get(self.name):
+            return 403, f"<Error><Code>{code}</Code><Message>No.</Message></Error>".encode(), {}
         _, data, headers = self.on_head()
         first, last = map(int, self.headers["Range"].removeprefix("bytes=").split("-"))
         return 206, data[first : last + 1], headers | {"Content-Range": f"bytes {first}-{last}/{len(data)}"}

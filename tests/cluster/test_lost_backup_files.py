@@ -11,7 +11,7 @@ from tests.backup.s3_mock import URL, mock_s3  # noqa: F401
 from tests.backup.saved import KEY
 from tests.cluster.waits import wait_until
 from zkv.backup.locations import open_location
-from zkv.backup.points import follower
+from zkv.backup.points import chain_scrubber, follower
 from zkv.backup.points.timeline import NO_PARENT, Timeline, shown_time
 from zkv.backup.retention import Policy, prune
 from zkv.cli.cluster.status import load_whole_state
@@ -233,6 +233,34 @@ def test_neither_a_start_nor_a_point_downloads_the_chain(sites, mock_s3, monkeyp
     assert {point.base for point in sites[0].follow(location, 5)} == {chain[0].base}
     read = {name.removeprefix("zkv/") for operation, name in mock_s3.requests if operation == "get"}
     assert read == {chain[0].base, chain[-1].file}
+
+
+@pytest.mark.parametrize("has_archived_log", [False, True])
+def test_start_after_the_chain_was_archived_takes_a_full_backup(sites, mock_s3, has_archived_log):  # noqa: F811
+    location = open_location(URL)
+    base = sites[0].follow(location, 2)[0].base
+    archived = mock_s3.objects if has_archived_log else [f"zkv/{base}"]
+    mock_s3.refused = dict.fromkeys(archived, "InvalidObjectState")
+    assert sites[0].follow(location, 1)[0].parent == NO_PARENT
+
+
+def test_running_process_takes_a_full_backup_after_a_changed_byte(sites, tmp_path, monkeypatch):
+    monkeypatch.setattr(chain_scrubber, "_REST_S", 0.01)
+    location, bases = open_location(str(tmp_path)), []
+
+    def recorded(point):
+        bases.append(point.name.base)
+        if len(bases) == 1:
+            put_file(location, bases[0], FAULTS["damaged"](files_of(location)[bases[0]]))
+        assert len(bases) < 200
+        if bases[-1] != bases[0]:
+            raise KeyboardInterrupt
+
+    settings = follower.Settings(0.05, 3_600, 3_600, None, False, 30, scrub_bytes_per_s=10**9)
+    with suppress(KeyboardInterrupt), ThreadPoolExecutor(1) as thread:
+        follower.Follower(sites[0].client, location, settings, lambda line: None, recorded).run(thread)
+    assert sites[0].restores_its_state(location)
+    sites[0].client.drop_table("copy")
 
 
 def test_health_warns_from_a_loss_until_the_new_full_backup(sites, tmp_path):

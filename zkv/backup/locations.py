@@ -44,6 +44,16 @@ class Location:
         with self.store.open(name) as file:
             yield decrypting(file, self.keys)
 
+    @contextmanager
+    def checking(self) -> Iterator[None]:
+        """Raise InvalidRequest, as for damage, if the block reads a file that is archived or on a bad sector."""
+        try:
+            yield
+        except OSError as error:
+            if not self.store.is_lasting(error):
+                raise
+            raise InvalidRequest(f"{error.filename or 'a file'} cannot be read: {error.strerror}") from error
+
     def delete(self, name: str) -> None:
         """Delete the file, if it exists."""
         self.store.delete(name)

@@ -3,9 +3,13 @@
 A series is the set of backups that have the same selection of tables. Each cluster's backups are counted apart.
 Nothing is deleted unless a newer backup of the same series and cluster has just been read whole, with its log, and can
 be restored (rule 100).
+
+A job is known by its retention and by whether it is continuous. Each job's backups are counted apart too, and no job
+deletes a backup that another one keeps. A backup without a promise counts for every job.
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import cache
 from typing import NamedTuple
 
@@ -13,7 +17,7 @@ from zkv.backup.archives import stored_archive, unless_deleted
 from zkv.backup.locations import Location
 from zkv.backup.names import ABANDONED_S, Backup, backup_of_log, named
 from zkv.backup.owners.inventory import Inventory
-from zkv.backup.owners.marks import file_of
+from zkv.backup.owners.marks import Label, Promise, file_of, write_mark
 from zkv.backup.restorable import verify_archive
 from zkv.errors import InvalidRequest
 from zkv.storage.whole_files import UNFINISHED
@@ -35,11 +39,33 @@ class Pruned(NamedTuple):
     """The result of `prune`.
 
     `deleted` has the names of the deleted backups. `refused` maps the name of each backup that failed its check to the
-    reason. Those backups are not deleted.
+    reason. Those backups are not deleted. `spared` has the names of those that stay only because other jobs keep them.
     """
 
     deleted: list[str]
     refused: dict[str, str]
+    spared: list[str]
+
+    @property
+    def spared_text(self) -> str:
+        """A line for the user about `spared`."""
+        return f"older backups that stay for jobs with another retention: {len(self.spared)}; see `zkv backups prune`"
+
+
+class _Job(NamedTuple):
+    keep: int | None
+    keep_for_ms: int | None
+    is_continuous: bool
+
+
+def record_policy(location: Location, name: str, policy: Policy | None) -> None:
+    """Record how long a job keeps its backup `name`. Without a policy, it keeps all."""
+    with suppress(OSError):  # the job may have no other right than to write backups
+        write_mark(location, _promise(name, policy or Policy()))
+
+
+def _promise(name: str, policy: Policy) -> Promise:
+    return Promise(name, policy.keep, None if policy.keep_for_s is None else round(policy.keep_for_s * 1_000))
 
 
 def expired(series: Sequence[Backup], policy: Policy, now_s: float, is_good: Callable[[Backup], bool]) -> list[Backup]:
@@ -74,6 +100,27 @@ def _beyond(series: Sequence[Backup], policy: Policy, now_s: float) -> list[Back
     return [one for one in series if one not in kept]
 
 
+def _kept_by_jobs(
+    series: Sequence[Backup], promises: Sequence[Promise], now_s: float, is_good: Callable[[Backup], bool]
+) -> set[Backup]:
+    """Return the backups of one series that some job keeps."""
+    by_name = {one.name: one for one in series}
+    jobs: dict[_Job, set[str]] = {}
+    for name, keep, keep_for_ms in promises:
+        if name in by_name:
+            jobs.setdefault(_Job(keep, keep_for_ms, bool(by_name[name].log)), set()).add(name)
+    of_all = set(by_name).difference(*jobs.values())
+    kept: set[Backup] = set()
+    for job, names in jobs.items():
+        policy = Policy(job.keep, None if job.keep_for_ms is None else job.keep_for_ms / 1_000)
+        if policy == Policy():
+            kept |= {by_name[name] for name in names}
+        else:
+            own = [one for one in series if one.name in names or one.name in of_all]
+            kept |= set(own).difference(expired(own, policy, now_s, is_good))
+    return kept
+
+
 def prune(
     location: Location,
     policy: Policy,
@@ -85,18 +132,22 @@ def prune(
     """Delete the backups that the policy does not keep, with their logs and with abandoned files. Raises OSError.
 
     A job passes the name of its new backup as `saved`. That one stays, and only backups of its series and its cluster
-    are deleted. With `dry_run`, nothing is deleted, and the result names what would be.
+    are deleted, if no job keeps them. With `dry_run`, nothing is deleted, and the result names what would be.
     """
     found = Inventory(location)
     groups: dict[tuple[str, str], list[Backup]] = {}
     for backup in found.backups:
         groups.setdefault((backup.series, found.clusters[backup.name]), []).append(backup)
-    result = Pruned([], {})
+    result = Pruned([], {}, [])
 
     @cache
     def is_good(backup: Backup) -> bool:
         try:
-            with unless_deleted(location, backup.name), stored_archive(location, backup.name) as archive:
+            with (
+                location.checking(),
+                unless_deleted(location, backup.name),
+                stored_archive(location, backup.name) as archive,
+            ):
                 verify_archive(archive, location)
                 return True
         except InvalidRequest as error:
@@ -105,14 +156,19 @@ def prune(
 
     for _, group in sorted(groups.items()):
         if saved is None or saved in [one.name for one in group]:
-            result.deleted.extend([one.name for one in expired(group, policy, now_s, is_good) if one.name != saved])
+            old = [one for one in expired(group, policy, now_s, is_good) if one.name != saved]
+            promises = [] if saved is None else [*found.promises, _promise(saved, policy)]
+            kept = _kept_by_jobs(group, promises, now_s, is_good) if old else set()
+            result.deleted.extend([one.name for one in old if one not in kept])
+            result.spared.extend([one.name for one in old if one in kept])
     if not dry_run:
         for name in result.deleted:
             location.delete(name)  # before its log, so that no backup has a log with a gap
         gone = [*result.deleted, *found.deleted_before()]
         _delete_leftovers(location, gone, now_s)
-        for label in [one for one in found.labels if one.backup in result.deleted]:
-            location.delete(file_of(label))
+        marks: list[Promise | Label] = [*found.promises, *found.labels]
+        for mark in [one for one in marks if one.backup in result.deleted]:
+            location.delete(file_of(mark))
     return result
 
 

@@ -83,6 +83,9 @@ class Bucket:
     def delete(self, name: str) -> None:
         self._requests.send(self.address(name), 0, lambda client: client.delete(name))
 
+    def is_lasting(self, error: OSError) -> bool:
+        return "InvalidObjectState" in str(error.strerror)  # the object is in an archive class
+
 
 class _Upload(io.RawIOBase):
     """A stream that uploads one object, which appears in the bucket only after `complete`.

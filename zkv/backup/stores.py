@@ -3,6 +3,7 @@
 The names of files are relative to the storage's root, with "/" between their parts.
 """
 
+import errno
 import os
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
@@ -42,6 +43,9 @@ class Store(Protocol):
 
     def delete(self, name: str) -> None:
         """Delete the file, if it exists."""
+
+    def is_lasting(self, error: OSError) -> bool:
+        """Return whether a failed read shows that its file is unusable, however often it is read again."""
 
 
 class Directory:
@@ -83,3 +87,6 @@ class Directory:
         with suppress(OSError):  # at the first one that is not empty
             for parent in Path(name).parents[:-1]:
                 (self._root / parent).rmdir()
+
+    def is_lasting(self, error: OSError) -> bool:
+        return error.errno in (errno.EIO, errno.EBADMSG)  # a bad sector, or a wrong checksum of the file system

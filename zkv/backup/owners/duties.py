@@ -12,7 +12,7 @@ from zkv.backup.locations import Location
 from zkv.backup.names import ABANDONED_S, backup_name, log_prefix
 from zkv.backup.owners.claims import Claim
 from zkv.backup.owners.inventory import Inventory, is_known
-from zkv.backup.owners.marks import Label, file_of, labels_in, write_mark
+from zkv.backup.owners.marks import Label, Mark, file_of, labels_in, write_mark
 from zkv.backup.owners.samples import Sample, looks_rebuilt, looks_restored, sample_of
 from zkv.backup.points.timeline import shown_time
 from zkv.errors import InvalidRequest
@@ -79,11 +79,13 @@ def _record_findings(location: Location, found: Inventory, cluster: str) -> None
         write_mark(location, Claim(0, is_firm=True, cluster=cluster))
 
 
-def _unused_marks(found: Inventory) -> list[Label | Claim]:
-    """Return the labels of backups that are gone or were never completed, and the claims of mere copies."""
+def _unused_marks(found: Inventory) -> list[Mark]:
+    """Return the marks of backups that are gone or were never completed, and the claims of mere copies."""
     labels = [one for one, written_s in found.labels.items() if time.time() - written_s > ABANDONED_S]
     labels = [one for one in labels if log_prefix(one.backup) not in found.prefixes]
-    unused: list[Label | Claim] = [one for one in labels if one.backup not in found.clusters]
+    labels = [one for one in labels if one.backup not in found.clusters]
+    used = {*found.clusters, *[one.backup for one in found.labels if one not in labels]}
+    unused: list[Mark] = [*[one for one in found.promises if one.backup not in used], *labels]
     if found.last:
         owner_ms = found.last[found.owner()].until_ms
         unused += [one for one in found.claims if one.cluster not in found.last and one.after_ms < owner_ms]

@@ -10,7 +10,7 @@ from zkv.backup.interruptions import check_interruption
 from zkv.backup.locations import Location
 from zkv.backup.names import Backup, backups_in
 from zkv.backup.owners.claims import owner_at
-from zkv.backup.owners.marks import claims_in, cluster_name, labels_in
+from zkv.backup.owners.marks import claims_in, cluster_name, labels_in, promises_in
 from zkv.backup.owners.samples import Sample, continues, sample_of
 from zkv.backup.points.segment import read_segment
 from zkv.backup.points.stored import timeline_of
@@ -38,7 +38,7 @@ class Inventory:
         self._location = location
         self.backups = backups_in(location)
         files, self.prefixes = location.store.children("")  # later, because a label precedes its backup
-        self.labels, self.claims = labels_in(files), claims_in(files)
+        self.labels, self.claims, self.promises = labels_in(files), claims_in(files), promises_in(files)
         counts = Counter([label.backup for label in self.labels])
         labelled = {label.backup: label.cluster for label in self.labels if counts[label.backup] == 1}
         self.clusters = {one.name: labelled.get(one.name) or self._cluster_of_log(one) for one in self.backups}

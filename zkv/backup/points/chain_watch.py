@@ -23,11 +23,14 @@ _TOTAL: Final = re.compile(r".+\.log/([0-9a-f]{16})-([0-9]{1,20})\.total")
 class ChainWatch:
     """Writes the files of a continuous backup, and checks that they keep their sizes.
 
-    `listed` is the number of files that the last check has listed.
+    `listed` is the number of files that the last check has listed, and `chain` has the points of the last chain that
+    has passed, the oldest first. `damage` says for each file in which a `ChainScrubber` has found damage what is wrong.
     """
 
     def __init__(self, location: Location) -> None:
         self.listed = 0
+        self.chain: list[PointName] = []
+        self.damage: dict[str, str] = {}
         self._location = location
         self._whole: dict[str, int] = {}  # the size that each known file has while it is whole
 
@@ -36,7 +39,7 @@ class ChainWatch:
         return self._location.writing(name, self._whole)
 
     def check(self, point: PointName, *, saves_total: bool) -> None:
-        """Raise InvalidRequest if a file of the point's chain is missing or has lost its end. Can raise OSError."""
+        """Raise InvalidRequest if a file of the point's chain is missing, cut or found damaged. Can raise OSError."""
         sizes = sizes_in(self._location, point.base)
         self.listed, timeline = len(sizes), Timeline(sizes)
         if not timeline.has(point):
@@ -45,6 +48,8 @@ class ChainWatch:
         files = [point.base, *[one.file for one in chain]]
         self._learn_from_totals(chain, sizes)
         for name in files:
+            if name in self.damage:
+                raise InvalidRequest(self.damage[name])
             if name not in self._whole:
                 self._check_end(name)
                 self._whole[name] = sizes[name]
@@ -55,6 +60,7 @@ class ChainWatch:
             with suppress(OSError), self._location.store.create(total):  # without it, a successor reads more ends
                 pass
         self._forget_before(log_prefix(point.base))
+        self.chain = chain
 
     def _learn_from_totals(self, chain: list[PointName], sizes: dict[str, int]) -> None:
         """Take the segments that a total covers as whole. `chain` has the oldest point first.
@@ -77,7 +83,7 @@ class ChainWatch:
     def _check_end(self, name: str) -> None:
         keys = self._location.keys
         try:
-            with self._location.store.open(name) as file:
+            with self._location.checking(), self._location.store.open(name) as file:
                 if keys:
                     check_last_chunk(file, keys)
                 else:

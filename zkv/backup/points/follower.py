@@ -15,6 +15,7 @@ from zkv.backup.locations import Location
 from zkv.backup.owners.duties import adopt, after_backup
 from zkv.backup.owners.inventory import Inventory
 from zkv.backup.owners.marks import Label, cluster_name
+from zkv.backup.points.chain_scrubber import BYTES_PER_S, ChainScrubber
 from zkv.backup.points.chain_watch import ChainWatch
 from zkv.backup.points.merging import checked_segment
 from zkv.backup.points.recording import Recorder, record_point
@@ -22,7 +23,7 @@ from zkv.backup.points.segment import Point
 from zkv.backup.points.stored import timeline_of
 from zkv.backup.points.timeline import NO_PARENT, shown_time
 from zkv.backup.quotas import archived_quotas
-from zkv.backup.retention import Policy, prune
+from zkv.backup.retention import Policy, prune, record_policy
 from zkv.backup.tuned_settings import archived_settings
 from zkv.backup.users import archived_access
 from zkv.client.runners import run
@@ -40,7 +41,8 @@ class Settings(NamedTuple):
     """The options of `zkv backups follow`.
 
     `keep_changes_s` is how long the shards keep their changes for the next point. `timeout_s` applies to each request
-    for rows. With `adopt`, the cluster owns the location from the first point on.
+    for rows. With `adopt`, the cluster owns the location from the first point on. The chain is read back at
+    `scrub_bytes_per_s`.
     """
 
     every_s: float
@@ -50,6 +52,7 @@ class Settings(NamedTuple):
     users: bool
     timeout_s: float
     adopt: bool = False
+    scrub_bytes_per_s: int = BYTES_PER_S
 
 
 class Follower:
@@ -75,6 +78,7 @@ class Follower:
         self._watch = ChainWatch(location)
         self._recorder = Recorder(every_ms, keep_ms, _now_ms, lambda: token_hex(8), self._watch.writing, self._header)
         self._unchecked = 0  # attempts at a point since the last check
+        self._damaged = 0  # files, as of that check
         self._last: Point | None = None
         self._full: Future[Point] | None = None  # the old log continues while a new full backup is written
         self._access: ArchivedAccess | None = None
@@ -92,6 +96,10 @@ class Follower:
         Raises OSError if the location cannot be listed at the start, and any error that a retry cannot cure.
         """
         self._location.store.children("")
+        with ChainScrubber(self._location, self._watch, self._note).running(self._settings.scrub_bytes_per_s):
+            self._save_points(thread)
+
+    def _save_points(self, thread: ThreadPoolExecutor) -> NoReturn:
         while True:
             next_s = time.monotonic() + self._settings.every_s
             try:
@@ -113,7 +121,8 @@ class Follower:
         timeline = timeline_of(self._location, ignored=others)
         try:
             if timeline.points:
-                point, _ = checked_segment(self._location.reading, timeline.choose(None))
+                with self._location.checking():
+                    point, _ = checked_segment(self._location.reading, timeline.choose(None))
                 self._watch.check(point.name, saves_total=True)
                 self._last, self._unchecked = point, 0
                 self._note(f"continuing after the point {shown_time(point.name.time_ms)}")
@@ -121,11 +130,12 @@ class Follower:
             self._end_log(error)
 
     def _check(self) -> None:
-        """Check that the last point can still be restored, as far as a listing shows it, or else end its log."""
+        """End the log if a listing or the scrubber shows that its last point cannot be restored."""
         self._unchecked += 1
-        is_due = time.monotonic() >= self._total_at_s
+        is_due = time.monotonic() >= self._total_at_s or len(self._watch.damage) > self._damaged
         if self._last is None or not (is_due or self._unchecked * _LISTED_PER_POINT >= self._watch.listed):
             return
+        self._damaged = len(self._watch.damage)
         try:
             self._watch.check(self._last.name, saves_total=is_due)
         except InvalidRequest as error:
@@ -160,6 +170,7 @@ class Follower:
 
     def _check_owner(self, point: Point) -> None:
         after_backup(self._location, Label(point.name.base, cluster_name(point.cluster)), self._note)
+        record_policy(self._location, point.name.base, self._settings.policy)  # after the label, which protects it
 
     def _record(self, previous: Point | None) -> Point:
         point = run(self._client.ask, record_point(self._recorder, previous), self._settings.timeout_s)
@@ -196,6 +207,8 @@ class Follower:
             return
         for name in pruned.deleted:
             self._note(f"{name} is deleted")
+        if pruned.spared:
+            self._note(pruned.spared_text)
         for name, why in pruned.refused.items():
             self._note(f"zkv: {name} does not count as a backup: {why}")
 

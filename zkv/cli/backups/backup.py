@@ -16,7 +16,7 @@ from zkv.backup.names import backup_name
 from zkv.backup.owners import duties
 from zkv.backup.owners.marks import Label, cluster_name
 from zkv.backup.quotas import archived_quotas
-from zkv.backup.retention import Policy, prune
+from zkv.backup.retention import Policy, prune, record_policy
 from zkv.backup.saving import contents, write_archive
 from zkv.backup.selection import tenant_in
 from zkv.backup.tables import archived_table
@@ -59,6 +59,7 @@ def backup(
 
     An existing file is replaced only after a complete backup. In a directory or under a prefix, the backup is named
     after the time, and --keep and --keep-for then delete older ones of the same tables and the same cluster.
+    A backup that a job with other options has saved stays as long as that job keeps it.
 
     Example: zkv backup monday.zkv
     Example: zkv backup backups/ --keep 7
@@ -86,6 +87,7 @@ def backup(
             created_s = duties.reserve_name(location, cluster, chosen)
             name = backup_name(created_s, chosen)
             path, label = location.address(name), Label(name, cluster)
+            record_policy(location, name, policy)
         with ExitStack() as stack:
             with noting_damage(client, chosen):
                 snapshot = stack.enter_context(with_spares(client.snapshot(*chosen)))
@@ -201,4 +203,6 @@ def _prune(location: Location, policy: Policy, name: str) -> list[str]:
         what = f"{location.address(name)} cannot be read back: {pruned.refused[name]}"
         raise InvalidRequest(what, advice="check the storage, and repeat the command")
     b.note_refused(pruned)
+    if pruned.spared:
+        note(pruned.spared_text)
     return pruned.deleted

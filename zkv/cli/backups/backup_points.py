@@ -16,6 +16,7 @@ from zkv.backup.encryption import Keys, load_keys
 from zkv.backup.interruptions import interrupted_when
 from zkv.backup.last_success import reporting_failure
 from zkv.backup.locations import Location, locate
+from zkv.backup.points.chain_scrubber import BYTES_PER_S
 from zkv.backup.points.follower import Follower, Settings
 from zkv.backup.points.segment import Point
 from zkv.backup.points.stored import timeline_of
@@ -23,7 +24,7 @@ from zkv.backup.points.timeline import NO_PARENT, Timeline, shown_time
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
 from zkv.cli.render import note, print_json
-from zkv.cli.units import duration_option
+from zkv.cli.units import duration_option, size_option
 from zkv.core.protocol.backups import FAILED
 from zkv.errors import InvalidRequest
 from zkv.server.logs import is_stderr_the_journal
@@ -39,6 +40,9 @@ def follow(
     keep_changes: Annotated[
         float, duration_option(help="How long shards keep changes. A longer pause needs a full backup.")
     ] = 3_600,
+    scrub: Annotated[
+        int, size_option(takes_off=True, help="Bytes per second at which it reads its files back, to find damage.")
+    ] = BYTES_PER_S,
     keep: b.KeepOption = None,
     keep_for: b.KeepForOption = None,
     adopt: b.AdoptOption = False,
@@ -60,7 +64,7 @@ def follow(
         most = limits.KEEP_CHANGES_MS_MAX // 86_400_000
         raise InvalidRequest(f"--keep-changes must be from 1s to {most}d, and at least twice --every")
     settings = Settings(
-        every, full_every, keep_changes, b.policy_of(keep, keep_for), users is not False, timeout, adopt
+        every, full_every, keep_changes, b.policy_of(keep, keep_for), users is not False, timeout, adopt, scrub
     )
     with reporting_failure(address, FAILED):
         _follow(_location(path, load_keys(encryption_key)), settings, address, as_json=as_json)

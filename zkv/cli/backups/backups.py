@@ -164,6 +164,7 @@ def prune_backups(
     """Delete old backups, and print their names. The newest one that can be restored always stays.
 
     Backups of different tables or clusters are counted apart. With both options, a backup stays if either keeps it.
+    The command also deletes backups that a job would keep.
 
     Example: zkv backups prune backups/ --keep 7 --keep-for 30d
     """

@@ -1,0 +1,78 @@
+"""Reads the chain of a continuous backup slowly and repeatedly, to find changed bytes and archived files."""
+
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+from zkv.backup.encryption import decrypting
+from zkv.backup.format import skim_archive
+from zkv.backup.locations import Location
+from zkv.backup.points.chain_watch import ChainWatch
+from zkv.backup.points.segment import read_segment
+from zkv.backup.points.timeline import PointName
+from zkv.errors import InvalidRequest
+
+BYTES_PER_S: Final = 1024 * 1024
+FILE_BYTES: Final = 1024 * 1024  # each file counts for this much more, which limits the requests to S3
+_REST_S: Final = 30.0  # before each pass
+
+
+class ChainScrubber:
+    """Verifies the chain that `watch` has last checked, and records the first damaged file in `watch.damage`.
+
+    `note` gets a line if the storage refuses a read for another reason. The next pass tries that file again.
+    """
+
+    def __init__(self, location: Location, watch: ChainWatch, note: Callable[[str], None]) -> None:
+        self._location = location
+        self._watch = watch
+        self._note = note
+
+    @contextmanager
+    def running(self, bytes_per_s: int) -> Iterator[None]:
+        """Read at this rate during the block, in a thread, so that a slow storage delays no point. 0 reads nothing."""
+        ended = threading.Event()
+        if bytes_per_s:
+            threading.Thread(target=self._run, args=(bytes_per_s, ended), name="zkv-scrubber", daemon=True).start()
+        try:
+            yield
+        finally:
+            ended.set()
+
+    def _run(self, bytes_per_s: int, ended: threading.Event) -> None:
+        with suppress(KeyboardInterrupt):  # see `interruptions`
+            while not ended.wait(_REST_S):
+                for size in self.one_pass():
+                    if ended.wait(size / bytes_per_s):
+                        return
+
+    def one_pass(self) -> Iterator[int]:
+        """Read the chain, and yield the bytes that each step counts for. A new full backup ends the pass."""
+        chain, has_noted = self._watch.chain, False
+        files = [(chain[0].base, None), *[(one.file, one) for one in chain]] if chain else []
+        for name, point in files:
+            try:
+                for size in self._read(name, point):
+                    yield size
+                    if self._watch.chain[0] != chain[0]:
+                        return
+            except InvalidRequest as error:
+                self._watch.damage[name] = f"{name}: {error.what}"
+                return
+            except FileNotFoundError:
+                return  # the watch finds that in its listing
+            except OSError as error:
+                if not has_noted:
+                    self._note(f"zkv: {name} is not checked for damage: {error.strerror or error}")
+                has_noted = True
+
+    def _read(self, name: str, point: PointName | None) -> Iterator[int]:
+        yield FILE_BYTES
+        with self._location.checking(), self._location.store.open(name) as file:
+            stream, counted = decrypting(file, self._location.keys), 0
+            pieces = skim_archive(stream, lambda table: False)[1] if point is None else read_segment(stream, point)[2]
+            for _ in pieces:
+                before, counted = counted, file.tell()
+                yield counted - before
+            yield file.tell() - counted

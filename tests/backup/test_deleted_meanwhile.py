@@ -47,7 +47,7 @@ def test_verify_checks_the_others(tmp_path, monkeypatch, capsys):
 
 def test_prune_does_not_count_it_as_a_good_backup(tmp_path, monkeypatch):
     delete_at_open(monkeypatch, tmp_path, NAMES[2])
-    assert prune(open_location(str(tmp_path)), Policy(keep=1), 9 * 86_400) == ([NAMES[0]], {})
+    assert prune(open_location(str(tmp_path)), Policy(keep=1), 9 * 86_400) == ([NAMES[0]], {}, [])
 
 
 def test_backup_that_is_listed_and_cannot_be_opened_is_an_error(tmp_path, monkeypatch):

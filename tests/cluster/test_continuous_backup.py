@@ -182,6 +182,10 @@ def test_points_in_a_directory(tmp_path: Path, capsys: pytest.CaptureFixture[str
         with Follower(cluster, str(tmp_path), "--full-every", "2s", "--keep", "1") as renewing:
             while not renewing.next_point()["full"]:
                 pass
+            assert len(listed()) > 1, "the earlier processes had no retention"
+            assert run(["backups", "prune", str(tmp_path), "--keep", "1"]) == 0
+            while not renewing.next_point()["full"]:
+                pass
             client.put("order8", "last", table="orders")
             while len(listed()) > 1:
                 renewing.next_point()

@@ -113,11 +113,11 @@ def _run(cluster: Cluster, client: zkv.Client, folder: str, kills: int) -> dict[
     words = ["--to", shown_time(int(times[-1] * 1_000)), "--table", "default", "--as", "copy"]
     subprocess.run([*_ZKV, "restore", folder, *words, *address], check=True)
     results.append(_is_right([key for key, _ in client.scan(table="copy")], times[-1], points, writer))
-    late_s = max([gap - failover for gap, failover in pauses])
+    late_s = max([gap - EVERY_S - failover for gap, failover in pauses])
     print(f"kills: {kills}")
     gap_s, failover_s = map(max, zip(*pauses, strict=True))
     print(f"longest failover: {failover_s:.1f} s")
-    print(f"longest gap in the points: {gap_s:.1f} s; at most {late_s:.1f} s beyond its failover")
+    print(f"longest gap in the points: {gap_s:.1f} s; at most {late_s:.1f} s beyond its failover and the interval")
     print(f"restored times compared with {len(writer.sent)} writes: {len(results)}; wrong: {results.count(False)}")
     return {
         "each restored time has its acknowledged writes, and no later one": all(results),

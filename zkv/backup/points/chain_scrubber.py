@@ -3,6 +3,7 @@
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from itertools import takewhile
 from typing import Final
 
 from zkv.backup.encryption import decrypting
@@ -42,30 +43,31 @@ class ChainScrubber:
 
     def _run(self, bytes_per_s: int, ended: threading.Event) -> None:
         with suppress(KeyboardInterrupt):  # see `interruptions`
-            while not ended.wait(_REST_S):
-                for size in self.one_pass():
-                    if ended.wait(size / bytes_per_s):
-                        return
+            for pause_s in self._pauses(bytes_per_s):
+                if ended.wait(pause_s):
+                    return
+
+    def _pauses(self, bytes_per_s: int) -> Iterator[float]:
+        while True:
+            yield _REST_S
+            yield from (size / bytes_per_s for size in self.one_pass())
 
     def one_pass(self) -> Iterator[int]:
         """Read the chain, and yield the bytes that each step counts for. A new full backup ends the pass."""
-        chain, has_noted = self._watch.chain, False
+        chain, refusals = self._watch.chain, []
         files = [(chain[0].base, None), *[(one.file, one) for one in chain]] if chain else []
         for name, point in files:
             try:
-                for size in self._read(name, point):
-                    yield size
-                    if self._watch.chain[0] != chain[0]:
-                        return
+                yield from takewhile(lambda _: self._watch.chain[0] == chain[0], self._read(name, point))
             except InvalidRequest as error:
                 self._watch.damage[name] = f"{name}: {error.what}"
                 return
             except FileNotFoundError:
                 return  # the watch finds that in its listing
             except OSError as error:
-                if not has_noted:
-                    self._note(f"zkv: {name} is not checked for damage: {error.strerror or error}")
-                has_noted = True
+                refusals.append(f"zkv: {name} is not checked for damage: {error.strerror or error}")
+        if refusals:
+            self._note(refusals[0])
 
     def _read(self, name: str, point: PointName | None) -> Iterator[int]:
         yield FILE_BYTES

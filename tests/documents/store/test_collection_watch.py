@@ -107,6 +107,21 @@ def test_a_sharded_collection_has_one_order():
 
 
 @both_placements
+def test_a_token_outlasts_the_cut_of_its_collection(namespace):
+    shop = Watched(namespace)
+    watch, catalogue = shop.watch(), shop.client._state.catalogue
+    token = watch.token
+    shop.add(1)
+    collection = shop.run(catalogue.current(namespace))
+    assert shop.run(catalogue.add_roots(collection))
+    shop.memory.cuts = [collection.id + b"/", collection.id + b"/e"]
+    shop.add(2, 3)
+    found = shop.changes(watch)
+    assert [one.id for one in found] == shop.ids(shop.watch(token)) == [1, 2, 3]
+    assert shop.ids(shop.watch(found[1].token)) == [3]
+
+
+@both_placements
 def test_a_creation_during_the_start_is_not_missed(namespace):
     for shop, opening in at_each_step(lambda: Watched(namespace, exists=False), Watched.opening):
         shop.add(1)
@@ -248,7 +263,8 @@ def test_a_forged_token_cannot_cause_many_requests():
     place = read_token(USERS, shop.watch().token)
     (own,) = place.ranges
     many = tuple(own._replace(start=b"/d%04d" % number, version=number % 2) for number in range(1_000))
-    for forged in (many, (own._replace(version=own.version + 9),)):
+    long = own, own._replace(start=b"/" * 100_000, version=0)
+    for forged in (many, long, (own._replace(version=own.version + 9),)):
         with pytest.raises(HistoryGone, match="positions"):
             shop.watch(write_token(USERS, place._replace(ranges=forged)))
 

@@ -37,7 +37,7 @@ from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import TABLE, loss_key, name_key
 from zkv.documents.store.layout.requests import Steps
-from zkv.errors import HistoryGone, NoSuchTable, ZkvError
+from zkv.errors import HistoryGone, InvalidRequest, NoSuchTable, ZkvError
 
 T = TypeVar("T")
 Operation = Literal["insert", "update", "delete"]
@@ -294,5 +294,8 @@ def _can_precede(place: Place, present: Place, prefix: bytes) -> bool:
     """Whether a watcher can have been at this place. Any other one could make it send many requests."""
     if place.table != present.table or len(place.ranges) > len(present.ranges) + _MERGED_RANGES_MAX:
         return False
-    earlier, now = decode_cursor(place.cursor(prefix))[1], decode_cursor(present.cursor(prefix))[1]
+    try:
+        earlier, now = decode_cursor(place.cursor(prefix))[1], decode_cursor(present.cursor(prefix))[1]
+    except InvalidRequest:  # a border is longer than a key
+        return False
     return all(position_at(earlier, one.start) <= position_at(now, one.start) for one in (*earlier, *now))

@@ -13,7 +13,6 @@ from typing import Annotated, Final, NamedTuple
 import msgspec
 from msgspec import Meta
 
-from zkv import limits
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.key_layout import VERSION_BYTES
@@ -27,11 +26,10 @@ _HASH_BYTES: Final = 6
 _TEXT_MAX: Final = 256 * 1024  # characters; a collection needs about 30 for each of its shards
 _FUTURE_IDS: Final = (b"0", b"g")  # after the prefix of its site, an id has hexadecimal digits
 _Number = Annotated[int, Meta(ge=0, le=2**63 - 1)]
-_KeyPart = Annotated[bytes, Meta(max_length=limits.KEY_BYTES_MAX - 128)]  # what follows the prefix
 
 
 class _Range(NamedTuple):
-    start: _KeyPart
+    start: bytes
     version: _Number
     key: Annotated[bytes, Meta(max_length=4)]
 

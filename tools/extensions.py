@@ -45,7 +45,7 @@ HOT_IN_REDIS: Final = (
 )
 # Parts of these that do not run for each request.
 _COLD: Final = re.compile(
-    r"node/merge/|/(changefeeds|users|read_views|migrations)/|^zkv/client/(async_|\w+/aio\.py)"
+    r"node/merge/|/(changefeeds|users|read_views|migrations|reports)/|^zkv/client/(async_|\w+/aio\.py)"
     r"|/(default_address|tasks/inventory|unserved_ttl)\.py"
     r"|/(admin_calls|key_migration|key_rotation|metrics_endpoint|probes|readiness|reloads)\.py"
     r"|/tasks/(bulk|listing|pauses|selection|stored_job)\.py"

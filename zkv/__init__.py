@@ -71,6 +71,8 @@ if TYPE_CHECKING:
     from zkv.client.pipeline import Pipeline
     from zkv.client.queues.aio import AsyncJob, AsyncQueue, AsyncQueueTransaction
     from zkv.client.queues.blocking import Job, Queue, QueueTransaction
+    from zkv.client.reports.aio import AsyncReport
+    from zkv.client.reports.blocking import Report
     from zkv.client.scan_iterators import AsyncScanIterator, ScanIterator
     from zkv.client.tables.aio import AsyncTable, AsyncTableScan, AsyncTableTransaction, AsyncTableWatch
     from zkv.client.tables.blocking import Table, TableScan, TableTransaction, TableWatch
@@ -135,6 +137,7 @@ __all__ = [
     "AsyncPipelineResults",
     "AsyncQueue",
     "AsyncQueueTransaction",
+    "AsyncReport",
     "AsyncScanIterator",
     "AsyncSnapshot",
     "AsyncTable",
@@ -206,6 +209,7 @@ __all__ = [
     "QueueTransaction",
     "QuotaExceeded",
     "Receipt",
+    "Report",
     "ResultFuture",
     "ResultGone",
     "RunningJob",
@@ -277,6 +281,8 @@ _NAMES: Final = {
     "zkv.client.models.indexes": ("Index",),
     "zkv.client.pipeline": ("Pipeline",),
     "zkv.client.queues.blocking": ("Job", "Queue", "QueueTransaction"),
+    "zkv.client.reports.aio": ("AsyncReport",),
+    "zkv.client.reports.blocking": ("Report",),
     "zkv.client.scan_iterators": ("AsyncScanIterator", "ScanIterator"),
     "zkv.client.transactions.snapshots": ("AsyncSnapshot", "Snapshot"),
     "zkv.client.tables.blocking": ("Table", "TableScan", "TableTransaction", "TableWatch"),

@@ -19,6 +19,7 @@ SECTIONS = {
     "zkv/gateway/mongo/limits.py": "MongoDB",
     "zkv/documents/limits.py": "Queries and pipelines",
     "zkv/documents/store/layout/limits.py": "Stored documents",
+    "zkv/client/reports/limits.py": "Reports in SQL",
 }
 # Limits that stand beside the format or the rule that they belong to: section, path, names.
 OTHERS = (

@@ -9,6 +9,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
 from zkv.errors import InvalidRequest
 
 if TYPE_CHECKING:
@@ -36,15 +37,7 @@ def needs_of(connection: "DuckDBPyConnection", query: str, values: Values = ()) 
     The connection has the empty tables with all their columns, and no access to files. Nobody else uses it meanwhile.
     DuckDB needs the `values` of the parameters for their types, but the result holds for all values.
     """
-    statements = _serialized(connection, "json_serialize_sql(?::VARCHAR)", query)["statements"]
-    if len(statements) != 1:
-        raise InvalidRequest(f"the report has {len(statements)} statements", advice=_ONE_QUERY)
-    parsed = list(_nodes(statements))
-    for node in parsed:
-        if node.get("type") == "TABLE_FUNCTION":
-            _check_table_function(node["function"]["function_name"].lower())
-    text = _with_variables(connection, query, [node for node in parsed if node.get("class") == "PARAMETER"], values)
-    plan = _serialized(connection, "json_serialize_plan(?::VARCHAR, optimize := false)", text)["plans"]
+    parsed, plan = _bound(connection, query, values)
     # The pattern of COLUMNS can be a parameter, or another expression that changes.
     reads_any_column = any(node.get("class") == "STAR" and node["columns"] for node in parsed)
     needs: dict[str, frozenset[str]] = {}
@@ -61,6 +54,37 @@ def needs_of(connection: "DuckDBPyConnection", query: str, values: Values = ()) 
         columns = {name for index, name in enumerate(operator["names"]) if reads_any_column or index in read}
         needs[table] = needs.get(table, frozenset()) | columns
     return needs
+
+
+def require_exact(connection: "DuckDBPyConnection", query: str, values: Values = ()) -> None:
+    """Raise InvalidRequest if DuckDB would round a decimal, although the query does not ask for that.
+
+    It does so where a sum or product, which has all 38 digits, must share a type with a value of a larger scale.
+    """
+    for node in _nodes(_bound(connection, query, values)[1]):
+        if node.get("type") == "OPERATOR_CAST":
+            for old, new in zip(_decimals(node["arguments"]), _decimals(node["return_type"]), strict=False):
+                if new["width"] == DECIMAL_DIGITS_MAX and new["scale"] < old["scale"]:
+                    what = f"DuckDB would round a decimal of the report from {old['scale']} to {new['scale']} places"
+                    advice = f"use `round`, or cast the value beside it to DECIMAL(38, {old['scale']})"
+                    raise InvalidRequest(what, advice=advice)
+
+
+def _decimals(kind: object) -> Iterator[Node]:
+    return (node for node in _nodes(kind) if node.get("type") == "DECIMAL_TYPE_INFO")
+
+
+def _bound(connection: "DuckDBPyConnection", query: str, values: Values) -> tuple[list[Node], object]:
+    """Return the nodes of the parsed query, and its bound plan."""
+    statements = _serialized(connection, "json_serialize_sql(?::VARCHAR)", query)["statements"]
+    if len(statements) != 1:
+        raise InvalidRequest(f"the report has {len(statements)} statements", advice=_ONE_QUERY)
+    parsed = list(_nodes(statements))
+    for node in parsed:
+        if node.get("type") == "TABLE_FUNCTION":
+            _check_table_function(node["function"]["function_name"].lower())
+    text = _with_variables(connection, query, [node for node in parsed if node.get("class") == "PARAMETER"], values)
+    return parsed, _serialized(connection, "json_serialize_plan(?::VARCHAR, optimize := false)", text)["plans"]
 
 
 def _check_table_function(name: str) -> None:

@@ -1,0 +1,52 @@
+"""The result of `app.sql` in a blocking program."""
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from zkv.client.documents.blocking import run
+from zkv.client.reports.requests import ReportRequest, Surroundings
+from zkv.client.reports.results import Query, Rows, arrow_table, library
+
+if TYPE_CHECKING:
+    from zkv.client.reports.runs import CheckedReport
+
+R = TypeVar("R")
+T = TypeVar("T")
+
+
+class Report(Generic[T]):
+    """A query in SQL, which keeps the tenant in which `App.sql` was called. Each method or iteration runs it."""
+
+    def __init__(self, request: ReportRequest) -> None:
+        self._request = request
+        checked(request)
+
+    def to_list(self) -> list[T]:
+        """Return the rows as dicts, or as instances of the model `into`."""
+        return list(self)
+
+    def to_arrow(self) -> Any:
+        """Return the rows as a `pyarrow.Table`. This needs pyarrow."""
+        library("pyarrow")
+        return self._fetch(arrow_table)
+
+    def to_pandas(self) -> Any:
+        """Return the rows as a `pandas.DataFrame`, in which decimals stay `Decimal` objects. This needs pandas."""
+        library("pandas")
+        return self._fetch(Rows).frame()
+
+    def __iter__(self) -> Iterator[T]:
+        return self._fetch(Rows).each(self._request.into)
+
+    def _fetch(self, fetch: Callable[[Query], R]) -> R:
+        store, deadline = self._request.begin()
+        around = Surroundings(store, deadline, partial(run, self._request.ask_until(deadline)))
+        return checked(self._request).run(around, fetch)
+
+
+def checked(request: ReportRequest) -> "CheckedReport":
+    """Check the query against what the app has declared by now. Raises InvalidRequest, also if DuckDB is missing."""
+    from zkv.client.reports.runs import CheckedReport
+
+    return CheckedReport(request)

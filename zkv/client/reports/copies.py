@@ -1,0 +1,127 @@
+"""The copy of some collections of one tenant, of all, or of none, in an instance of DuckDB of its own."""
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import count
+from math import ceil, isfinite
+from typing import Final, TypeVar
+
+from zkv.client.reports.catalogues import TENANT, TENANTS, TENANTS_COLUMNS, Need, Plan
+from zkv.client.reports.deadlines import Deadline
+from zkv.client.reports.decimals import Digits
+from zkv.client.reports.instances import Instance, duckdb
+from zkv.client.reports.parameters import Parameters
+from zkv.client.reports.results import Query
+from zkv.client.reports.stored_tables import StoredTable
+from zkv.client.reports.tables import Table
+from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.following.batches import Batch, Rows, Scope, Source
+from zkv.documents.store.following.expiry_times import expiry_times
+
+T = TypeVar("T")
+_MEASURE_BYTES: Final = 256 * 1024  # are written between two measurements
+_ALL_TENANTS: Final = f"stored.{TENANTS}"
+
+
+class Copy:
+    """One report uses it at a time. If it is not `is_sound`, a change has failed halfway, and it must be closed."""
+
+    def __init__(self, instance: Instance, store: DocumentStore, scope: Scope, source: Source) -> None:
+        self.instance, self.source, self._store, self._scope = instance, source, store, scope
+        self.tables: dict[str, StoredTable] = {}
+        self.is_sound = True
+        self._used_bytes = 0
+        self._numbers = count()
+        self._connection = connection = instance.connection
+        self._begin, self._rollback = connection.extract_statements("BEGIN TRANSACTION READ ONLY; ROLLBACK")
+        connection.execute("CREATE SCHEMA stored")
+        if scope.all_tenants:
+            connection.execute(f"CREATE TABLE {_ALL_TENANTS} ({TENANTS_COLUMNS})")
+            connection.execute(f"CREATE VIEW main.{TENANTS} AS FROM {_ALL_TENANTS}")
+
+    def used_bytes(self) -> int:
+        """Return about how much data the instance has."""
+        written = sum(one.written for one in self.tables.values())
+        if written >= _MEASURE_BYTES:
+            self._used_bytes, written = self.instance.used_bytes(), 0
+            for table in self.tables.values():
+                table.written = 0
+        return self._used_bytes + written
+
+    def need(self, needs: Sequence[Need]) -> None:
+        """Begin to load each table that is absent or lacks a column. It keeps the columns of earlier reports."""
+        for need in needs:
+            name, old = need.table.name, self.tables.get(need.table.name)
+            loaded = old.digits.keys() if old and old.need.table == need.table else None
+            if loaded is not None and all(one.name in loaded for one in need.used):
+                continue
+            self.release([one for one in self.tables if one.lower() == name.lower()])
+            used = [one for one in need.columns if one in need.used or one.name in (loaded or ())]
+            has_tenant = self._scope.all_tenants and need.table.per_tenant
+            table = StoredTable(self._connection, next(self._numbers), need._replace(used=used), has_tenant=has_tenant)
+            self.is_sound = False
+            self.tables[name] = table
+            self.source.need(name, per_tenant=need.table.per_tenant)
+            self.is_sound = True
+
+    def release(self, names: Sequence[str]) -> None:
+        """Take these tables out of the copy."""
+        self.is_sound = False
+        for name in names:
+            self.source.release(name)
+            self.tables.pop(name).drop()
+        self.is_sound = True
+
+    def apply(self, batch: Batch) -> None:
+        """Apply and confirm a batch of the source."""
+        self.is_sound = False
+        if batch.tenants:
+            self._change_tenants(batch.tenants)
+        for name, table in self.tables.items():
+            table.forget([one for one in batch.forgotten if one.name == name])
+            if changes := [one for one in batch.rows if one.part.name == name]:
+                table.apply(changes, partial(self._expires, table.need.table))
+            if batch.moment is not None:
+                table.expire(batch.moment.now_ms)
+        self.source.confirm()
+        self.is_sound = True
+
+    def show(self, needs: Sequence[Need], digits: Digits) -> None:
+        """Prepare the views of a report. Raises CodecError if a value that it reads does not fit its column."""
+        for need in needs:
+            table = self.tables[need.table.name]
+            table.require_fit(need.used)
+            self.is_sound = False
+            table.show(digits)
+            self.is_sound = True
+
+    def query(self, plan: Plan, parameters: Parameters, fetch: Callable[[Query], T], deadline: Deadline) -> T:
+        """Call `fetch` in a read-only transaction, which ends at the deadline."""
+        connection, left_s = self._connection, deadline.left_s()
+        self.is_sound = False
+        try:
+            self.instance.set("max_execution_time", ceil(left_s * 1_000) + 1 if isfinite(left_s) else 0)
+            connection.execute(self._begin)
+            with deadline.interrupting(connection.interrupt):
+                return fetch(Query(connection, plan.statement, parameters.values, plan.are_naive))
+        finally:
+            with suppress(duckdb.Error):  # the copy is then closed, and the caller gets the outcome of the query
+                connection.abort()
+                connection.execute(self._rollback)
+                self.instance.set("max_execution_time", 0)
+                self.is_sound = True
+
+    def _change_tenants(self, changes: Mapping[str, bool | None]) -> None:
+        rows = json.dumps([{TENANT: name, "held": held} for name, held in changes.items()])
+        changed = f"""(SELECT unnest(from_json($1, '["STRUCT({TENANTS_COLUMNS})"]'), max_depth := 2))"""
+        self._connection.execute(
+            f"DELETE FROM {_ALL_TENANTS} WHERE {TENANT} IN (SELECT {TENANT} FROM {changed})", [rows]
+        )
+        self._connection.execute(f"INSERT INTO {_ALL_TENANTS} FROM {changed} WHERE held IS NOT NULL", [rows])
+
+    def _expires(self, table: Table, rows: Rows) -> Sequence[int | None] | None:
+        collection = rows.part.collection
+        awaited = [index for ttls in table.ttls for index in ttls.awaited(self._store._state, collection)]
+        return expiry_times(collection, rows.documents, awaited)

@@ -1,0 +1,99 @@
+"""One call of `app.sql`: its arguments, and whose data it covers. DuckDB is imported when it is first checked."""
+
+from collections.abc import Callable, Sequence
+from math import inf
+from typing import Any, NamedTuple
+
+from zkv.client import guards
+from zkv.client.app_connections import AppConnection, AsyncAppConnection
+from zkv.client.migrations.declarations import Declarations
+from zkv.client.reports.deadlines import Deadline
+from zkv.client.reports.parameters import Parameters
+from zkv.client.reports.plans import Values
+from zkv.client.reports.results import mapping_for
+from zkv.client.tenants.context import tenant_if_set, why_no_tenant
+from zkv.client.transactions.plain_writes import running_functions
+from zkv.client.transactions.same_cluster import is_same
+from zkv.core.client.durations import Duration, seconds
+from zkv.core.client.request import Request
+from zkv.core.client.steps import Steps
+from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.following.batches import Batch, Scope, Source
+from zkv.errors import InvalidRequest, Timeout
+
+
+class Surroundings(NamedTuple):
+    """What one run uses. `perform` runs steps with the client whose `store` this is.
+
+    With a `source`, the run has a copy of its own, which can write the `files`, and is closed afterwards.
+    """
+
+    store: DocumentStore
+    deadline: Deadline
+    perform: Callable[[Steps[Batch]], Batch]
+    source: Callable[[DocumentStore, Scope], Source] | None = None
+    files: Sequence[str] = ()
+
+
+class ReportRequest:
+    """The arguments of `app.sql`, and the `tenant` of its caller. `scope` says what it may read."""
+
+    def __init__(
+        self,
+        app: str,
+        connection: AppConnection | AsyncAppConnection,
+        declared: Declarations,
+        query: str,
+        values: Values,
+        into: type[Any] | None,
+        *,
+        all_tenants: bool,
+        timeout_s: Duration | None,
+    ) -> None:
+        if not isinstance(query, str):
+            raise InvalidRequest(f"a query is a text in SQL, not {type(query).__name__}")
+        if not isinstance(all_tenants, bool):
+            raise InvalidRequest(f"all_tenants must be True or False, not {all_tenants!r}")
+        if into is not None:
+            mapping_for(into)
+        self.declared, self.query, self.parameters, self.into = declared, query, Parameters(values), into
+        self.tenant = None if all_tenants else tenant_if_set(app)
+        self.scope = Scope(app, None if self.tenant is None else self.tenant.name, all_tenants)
+        self._why_no_tenant = why_no_tenant(app) if self.tenant is None else ""
+        self._connection, self._process = connection, guards.current_process()
+        self._timeout_s = inf if timeout_s is None else seconds(timeout_s, "timeout_s")
+        self._require_no_transaction()
+
+    def begin(self) -> tuple[DocumentStore, Deadline]:
+        """Begin a run in the caller's thread, and return its store and deadline."""
+        self._process.check()
+        self._require_no_transaction()
+        store = self._connection.client.documents(self.scope.app)._scope.client_store()
+        return store.of_app, Deadline(self._timeout_s)
+
+    def ask_until(self, deadline: Deadline) -> Callable[..., Any]:
+        """Return the client's `ask`, whose requests also end at the deadline."""
+
+        def ask(request: Request[Any], *, timeout_s: Duration | None = None) -> Any:
+            own_s = self._connection.client._timeout_ms / 1_000 if timeout_s is None else seconds(timeout_s, "timeout")
+            left_s = deadline.left_s() + 0.002  # the client counts whole milliseconds
+            return self._connection.ask(request, timeout_s=left_s if left_s < own_s else timeout_s)
+
+        return ask
+
+    def require_tenant(self, table: str) -> None:
+        """Raise InvalidRequest unless the report may read a table that is `per_tenant`."""
+        if self.tenant is None and not self.scope.all_tenants:
+            what = f"the table {table} of app {self.scope.app} is per_tenant, but no tenant is set{self._why_no_tenant}"
+            raise InvalidRequest(what, advice="call `sql` inside `with app.tenant(name):`, or with `all_tenants=True`")
+
+    def timeout(self) -> Timeout:
+        """Return the error of a run whose time is up."""
+        advice = "try again, which goes on with what is loaded, or raise `timeout_s`"
+        return Timeout(f"the report did not end within {self._timeout_s:g} s", advice=advice)
+
+    def _require_no_transaction(self) -> None:
+        if any(is_same(one.ask, self._connection.ask) for one in running_functions()):
+            what = "a report is no part of a transaction: it would miss its writes, and the commit would not check it"
+            advice = "run it before the transaction, or on purpose inside `with zkv.outside_transaction():`"
+            raise InvalidRequest(what, advice=advice)

@@ -1,0 +1,123 @@
+"""Runs a report: it brings the copy up to date, and then runs the query on it.
+
+All of this blocks. For asyncio, it runs in a thread, which passes the requests to the event loop.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import TypeVar
+
+from zkv.client.reports.catalogues import catalogue_of
+from zkv.client.reports.copies import Copy
+from zkv.client.reports.deadlines import Ended
+from zkv.client.reports.decimals import Digits, widest
+from zkv.client.reports.instances import Instance, duckdb
+from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
+from zkv.client.reports.pool import MEMORY_VARIABLE, pool_of_process
+from zkv.client.reports.requests import ReportRequest, Surroundings
+from zkv.client.reports.results import Query
+from zkv.core.client.computation import rely_on_row, running
+from zkv.core.formats import apps, collection_ids, tenants
+from zkv.documents.store.following.batches import Moment, Scope
+from zkv.documents.store.following.follower import Follower
+from zkv.errors import InvalidRequest, Timeout, TooLarge, ZkvError
+
+T = TypeVar("T")
+
+
+class CheckedReport:
+    """A report whose query may run. Raises InvalidRequest."""
+
+    def __init__(self, request: ReportRequest) -> None:
+        self._request, self._pool = request, pool_of_process()
+        self._catalogue = catalogue_of(request.declared, all_tenants=request.scope.all_tenants)
+        self._plan = plan = self._catalogue.plan(request.query, request.parameters)
+        if plan.are_naive and not request.parameters.are_naive <= plan.are_naive:
+            what = f"a datetime among the values has {'a' if True in plan.are_naive else 'no'} time zone"
+            raise InvalidRequest(f"{what}, unlike those of the tables", advice="give it as the model has it")
+        names = [one.table.name for one in plan.needs if one.table.per_tenant]
+        if names:
+            request.require_tenant(names[0])
+        # One copy serves all queries that read only shared tables.
+        self._scope = request.scope if names or plan.lists_tenants else Scope(request.scope.app)
+
+    def run(self, around: Surroundings, fetch: Callable[[Query], T]) -> T:
+        """Return what `fetch` makes of the query."""
+        key = None if around.source else (around.store, self._scope)
+        try:
+            with self._pool.holding(key, partial(self._new_copy, around), around.deadline) as copy:
+                return self._with_current_digits(around, copy, fetch)
+        except (Ended, Timeout, duckdb.Error) as error:
+            if around.deadline.has_ended or isinstance(error, Ended):
+                raise self._request.timeout() from None
+            raise _explained(error) from None
+
+    def _new_copy(self, around: Surroundings) -> Copy:
+        source = (around.source or Follower)(around.store, self._scope)
+        return Copy(Instance(self._pool.work_bytes, files=around.files), around.store, self._scope, source)
+
+    def _with_current_digits(self, around: Surroundings, copy: Copy, fetch: Callable[[Query], T]) -> T:
+        """The digits of a table only widen. So a failure that a deleted value can have caused leads to a new load."""
+        try:
+            return self._query(around, copy, fetch)
+        except (InvalidRequest, duckdb.DataError, duckdb.BinderException):
+            needed = {one.table.name for one in self._plan.needs}
+            names = [name for name, table in copy.tables.items() if name in needed and table.may_be_too_wide]
+            if not names or not copy.is_sound:
+                raise
+        with self._pool.working(copy, around.deadline):
+            copy.release(names)
+        return self._query(around, copy, fetch)
+
+    def _query(self, around: Surroundings, copy: Copy, fetch: Callable[[Query], T]) -> T:
+        request, plan = self._request, self._plan
+        if plan.needs or plan.lists_tenants:
+            self._bind(copy, self._refresh(around, copy))
+        digits = self._digits(copy)
+        self._catalogue.require_exact(request.query, request.parameters, digits)
+        with self._pool.working(copy, around.deadline):
+            copy.show(plan.needs, digits)
+            self._pool.lend_threads(copy, sum(copy.tables[one.table.name].rows for one in plan.needs))
+            return copy.query(plan, request.parameters, fetch, around.deadline)
+
+    def _refresh(self, around: Surroundings, copy: Copy) -> Moment:
+        """Apply batches until the copy has each commit that was acknowledged by now."""
+        with self._pool.working(copy, around.deadline):
+            copy.need(self._plan.needs)
+        copy.source.begin()
+        while True:
+            batch = around.perform(copy.source.next_batch())
+            with self._pool.working(copy, around.deadline):
+                copy.apply(batch)
+            if batch.moment is not None:
+                return batch.moment
+
+    def _bind(self, copy: Copy, moment: Moment) -> None:
+        """Keep the block to one tenant. The result of a running cached function ends with each tenant that it reads."""
+        if self._scope.tenant is not None and self._request.tenant is not None:
+            moment.bind(self._request.tenant)
+        elif self._scope.all_tenants and running() is not None:
+            for part in [part for one in self._plan.needs for part in copy.tables[one.table.name].parts.values()]:
+                if part.tenant is not None:
+                    id = collection_ids.tenant_id_in(part.collection.id)
+                    rely_on_row(apps.TABLE, tenants.row_key(self._scope.app, part.tenant), id)
+
+    def _digits(self, copy: Copy) -> Digits:
+        """Return the digits that all decimals of the report share. Raises InvalidRequest."""
+        used = [(need.table.name, one.name) for need in self._plan.needs for one in need.used if one.type.has_decimals]
+        own = [copy.tables[table].digits[column] for table, column in used]
+        digits = widest([*own, self._request.parameters.digits] if own else [])
+        if digits.fits:
+            return digits
+        what = f"the decimals of the report need {digits.whole} digits before the point and {digits.scale} after it"
+        advice = "round the values with `quantize`, or read the columns in separate reports"
+        raise InvalidRequest(f"{what}, and DuckDB has {DECIMAL_DIGITS_MAX} in all", advice=advice)
+
+
+def _explained(error: Exception) -> ZkvError:
+    if isinstance(error, ZkvError):
+        return error
+    if isinstance(error, duckdb.OutOfMemoryException | duckdb.IOException):
+        what = f"the report lacks memory or space on the disk: {str(error).splitlines()[0]}"
+        return TooLarge(what, advice=f"select fewer columns, raise {MEMORY_VARIABLE}, or set TMPDIR to a larger disk")
+    return InvalidRequest(f"the report has failed: {error}", advice="correct the query or its values")

@@ -1,0 +1,200 @@
+"""Keeps the loaded columns of one table in DuckDB, and the view under which a report sees them.
+
+A stored table has the columns `key`, `part`, `tenant`, `expires` and `misfits`, and then `c0`, `c1` and so on. A value
+that does not fit is NULL there, and `misfits` describes it by the name of its column. So it fails only the reports
+that read this column, and only until its document changes.
+"""
+
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from hashlib import blake2b
+from itertools import compress, repeat
+from typing import Any, Final
+
+import msgspec
+
+from zkv.client.reports.catalogues import TENANT, Need
+from zkv.client.reports.columns import Column, Misfit, quoted
+from zkv.client.reports.decimals import Digits
+from zkv.client.reports.instances import duckdb
+from zkv.documents.scalars.types import shown
+from zkv.documents.store.following.batches import Part, Rows
+from zkv.documents.store.layout.bson_codec import Document, decode
+from zkv.errors import CodecError
+
+Expires = Callable[[Rows], Sequence[int | None] | None]
+_OWN: Final = {"key": "UUID", "part": "BIGINT", TENANT: "VARCHAR", "expires": "BIGINT", "misfits": "VARCHAR"}
+_INSERT_BYTES: Final = 512 * 1024  # of JSON in one statement, whose parser needs many times that memory
+_DELETED_MIN: Final = 10_000  # fewer deleted rows are not worth a rewrite
+_STATEMENT_BYTES: Final = 4 * 1024  # about what DuckDB keeps of a small change
+
+
+class StoredTable:
+    """`need.used` are the loaded columns. `written` estimates the bytes that were added since the owner reset it."""
+
+    def __init__(self, connection: "duckdb.DuckDBPyConnection", number: int, need: Need, *, has_tenant: bool) -> None:
+        self.need, self._connection, self._name, self._has_tenant = need, connection, f"stored.t{number}", has_tenant
+        self.digits = {one.name: Digits() for one in need.used}
+        self.parts: dict[int, Part] = {}
+        self.rows = self.written = 0
+        self._deleted, self._has_deleted = 0, False
+        self._columns = {f"c{at}": one for at, one in enumerate(need.used)}
+        self._types: dict[str, str] = {}  # of the table in DuckDB, which the first rows create
+        self._row = msgspec.defstruct("Row", [*_OWN, *self._columns], gc=False)
+        self._statements: dict[str, Any] = {}
+        self._view: str | None = None  # the type of its decimals
+        self._suspects: set[str] = set()  # the columns that can have misfits
+        self._first_expiry: int | None = None
+
+    @property
+    def may_be_too_wide(self) -> bool:
+        """Whether a decimal that is gone can be the reason why a report fails."""
+        return self._has_deleted and any(one.is_unusual for one in self.digits.values())
+
+    def forget(self, parts: Sequence[Part]) -> None:
+        """Delete the rows of these parts."""
+        if numbers := [one.number for one in parts if self.parts.pop(one.number, None)]:
+            self._delete("part IN (SELECT unnest(from_json($1, '[\"BIGINT\"]')))", json.dumps(numbers))
+
+    def apply(self, changes: Sequence[Rows], expires: Expires) -> None:
+        """Apply the changes of several parts."""
+        removed = [key for rows in changes for key in _hashed(rows.part, rows.removed)]
+        if len(removed) == 1:
+            self._delete("key = $1::UUID", removed[0])
+        elif removed:
+            self._delete("key IN (SELECT unnest(from_json($1, '[\"UUID\"]')))", json.dumps(removed))
+        added = [row for rows in changes if rows.documents for row in self._rows(rows, expires(rows))]
+        self._adapt()
+        structure = json.dumps([self._types]).replace("'", "''")
+        for text in _encoded(added):
+            self._execute(
+                f"INSERT INTO {self._name} SELECT unnest(from_json_strict($1, '{structure}'), max_depth := 2)", text
+            )
+            self.written += len(text) + _STATEMENT_BYTES
+        self.rows += len(added)
+
+    def expire(self, now_ms: int) -> None:
+        """Delete the rows that have expired. A write that renews a document brings it again."""
+        if self._first_expiry is not None and self._first_expiry <= now_ms:
+            self._delete("expires <= $1", now_ms)
+            self._first_expiry = self._execute(f"SELECT min(expires) FROM {self._name}")[0][0]
+
+    def require_fit(self, columns: Iterable[Column]) -> None:
+        """Raise CodecError if a document has a value that does not fit one of these columns."""
+        for name in [one.name for one in columns if one.name in self._suspects]:
+            place = next(place for place, one in self._columns.items() if one.name == name)
+            for (what,) in self._execute(
+                f"SELECT misfits ->> $1 FROM {self._name} WHERE (misfits ->> $1) IS NOT NULL LIMIT 1", place
+            ):
+                advice = "correct it through the collection's `raw` or a migration, or leave the column out"
+                raise CodecError(what, table=self.need.table.name, advice=advice)
+            self._suspects.remove(name)
+
+    def show(self, digits: Digits) -> None:
+        """Let the view have all columns in their order. `digits` must cover those that the report reads."""
+        self._adapt()
+        if self._view == digits.sql:
+            return
+        values = {}
+        for place, column in self._columns.items():
+            wanted = column.type.sql(digits)
+            values[column.name] = place if self._types[place] == wanted else f"CAST({place} AS {wanted})"
+        absent = "error('zkv has not loaded this column')"
+        parts = [f"{values.get(one.name, absent)} AS {quoted(one.name)}" for one in self.need.columns]
+        selected = ", ".join([TENANT, *parts] if self._has_tenant else parts)
+        self._connection.execute(f"CREATE OR REPLACE VIEW {self._visible} AS SELECT {selected} FROM {self._name}")
+        self._view = digits.sql
+
+    def drop(self) -> None:
+        """Delete the table and its view."""
+        self._connection.execute(f"DROP VIEW IF EXISTS {self._visible}; DROP TABLE IF EXISTS {self._name}")
+
+    @property
+    def _visible(self) -> str:
+        return f"main.{quoted(self.need.table.name)}"
+
+    def _rows(self, rows: Rows, expires: Sequence[int | None] | None) -> Iterable[Any]:
+        part = self.parts[rows.part.number] = rows.part
+        documents = self.need.table.shown(part.collection, rows.documents, self.need.used)
+        misfits: dict[int, dict[str, str]] = {}
+        values = [self._values(place, rows, documents, misfits) for place in self._columns]
+        texts = [json.dumps(misfits[at]) if at in misfits else None for at in range(len(documents))]
+        if dates := [one for one in (*(expires or ()), self._first_expiry) if one is not None]:
+            self._first_expiry = min(dates)
+        own = repeat(part.number), repeat(part.tenant if self._has_tenant else None), expires or repeat(None), texts
+        made = map(self._row, _hashed(part, rows.keys), *own, *values)
+        return compress(made, [one is not None for one in documents]) if None in documents else made
+
+    def _values(
+        self, place: str, rows: Rows, documents: Sequence[Any], misfits: dict[int, dict[str, str]]
+    ) -> list[Any]:
+        column = self._columns[place]
+        name, convert, digits = column.stored, column.type.convert, self.digits[column.name]
+        if name is not None and set(map(type, documents)) == {dict}:
+            try:
+                return [one if one is None else convert(one, digits) for one in map(dict.get, documents, repeat(name))]
+            except Misfit:
+                pass
+        values = [_value(column, one, digits) for one in documents]
+        for at in [at for at, one in enumerate(values) if isinstance(one, Misfit)]:
+            document = (
+                f"the document {shown(decode(rows.documents[at]).get('_id'))} of {rows.part.collection.namespace}"
+            )
+            what = f"{document} does not fit the column `{column.name}`, because it has {values[at]}"
+            misfits.setdefault(at, {})[place], values[at] = what, None
+            self._suspects.add(column.name)
+        return values
+
+    def _adapt(self) -> None:
+        """Create the table, or widen its decimals to the digits of the converted values."""
+        types = _OWN | {place: one.type.sql(self.digits[one.name]) for place, one in self._columns.items()}
+        if types == self._types:
+            return
+        if not self._types:
+            self._connection.execute(f"CREATE TABLE {self._name} ({', '.join(map(' '.join, types.items()))})")
+        for place in [place for place, old in self._types.items() if types[place] != old]:
+            self._connection.execute(f"ALTER TABLE {self._name} ALTER {place} TYPE {types[place]}")
+        self._types, self._view, self._statements = types, None, {}
+
+    def _delete(self, condition: str, value: object) -> None:
+        if not self.rows:
+            return
+        [(deleted,)] = self._execute(f"DELETE FROM {self._name} WHERE {condition}", value)
+        self.rows, self._deleted = self.rows - deleted, self._deleted + deleted
+        self._has_deleted |= deleted > 0
+        self.written += _STATEMENT_BYTES
+        if self._deleted > max(self.rows // 2, _DELETED_MIN):  # DuckDB keeps the space of deleted rows
+            self._connection.execute(f"CREATE OR REPLACE TABLE {self._name} AS FROM {self._name}")
+            self.written, self._deleted = self.written + self._deleted * _STATEMENT_BYTES, 0
+
+    def _execute(self, text: str, *values: object) -> list[Any]:
+        if text not in self._statements:
+            [self._statements[text]] = self._connection.extract_statements(text)
+        return self._connection.execute(self._statements[text], values).fetchall()
+
+
+def _value(column: Column, document: Document | Misfit | None, digits: Digits) -> Any:
+    if not isinstance(document, dict):
+        return document
+    stored = document if column.stored is None else document.get(column.stored)
+    try:
+        return None if stored is None else column.type.convert(stored, digits)
+    except Misfit as misfit:
+        return misfit
+
+
+def _hashed(part: Part, keys: Iterable[bytes]) -> list[str]:
+    """Return the keys of rows. DuckDB searches values of a fixed size many times faster than texts."""
+    prefix = part.number.to_bytes(8)
+    return [blake2b(prefix + key, digest_size=16).hexdigest() for key in keys]
+
+
+def _encoded(rows: Sequence[Any]) -> Iterator[str]:
+    """Yield the rows as arrays of JSON of a bounded size."""
+    start, count = 0, 256
+    while start < len(rows):
+        text = msgspec.json.encode(rows[start : start + count])
+        if len(text) <= 2 * _INSERT_BYTES or count == 1:
+            start += count
+            yield text.decode()
+        count = max(1, count * _INSERT_BYTES // len(text))

@@ -245,6 +245,13 @@ def test_what_has_no_exact_translation_is_refused_with_the_advice_to_use_raw(sal
         sales.aggregate([stage])
 
 
+@pytest.mark.parametrize("name", ["$densify", "$misspelled"])
+def test_a_stage_that_raw_lacks_too_is_refused_without_that_advice(sales: Any, name: str) -> None:
+    with pytest.raises(zkv.CodecError, match="zkv does not support this stage") as caught:
+        sales.aggregate([{name: {}}])
+    assert "`raw`" not in str(caught.value)
+
+
 def test_a_timedelta_is_not_added_to_a_field_that_can_be_a_date() -> None:
     @dataclass
     class Event:

@@ -24,6 +24,7 @@ from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.queries import USE_RAW, add_once, items_of, undotted
 from zkv.client.models.shapes import ANY, Refused, Shape, is_array
 from zkv.client.models.stored_tests import OF_STORED, has_any
+from zkv.documents.aggregation.pipeline import SOURCES, STAGES
 from zkv.documents.methods import Spec
 from zkv.documents.store.layout.bson_codec import Document
 
@@ -69,7 +70,9 @@ def _stage(mapping: ModelMapping[Any], name: str, given: Any, shape: Shape) -> T
     if name in _OTHER_COLLECTIONS:
         advice = f"query that collection with $in, or {USE_RAW}"
         raise Refused("it would read a collection without the names and defaults of its model", advice)
-    raise Refused("a typed collection does not have this stage", f"correct it, or {USE_RAW}")
+    if name not in STAGES and name not in SOURCES:
+        raise Refused("zkv does not support this stage", "correct it, or do this step in your program")
+    raise Refused("a typed collection does not have this stage", USE_RAW)
 
 
 def _group(scope: Expressions, given: Any) -> Term:

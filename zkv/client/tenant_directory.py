@@ -4,6 +4,7 @@ from collections.abc import AsyncIterator, Iterator
 from typing import Generic, TypeVar
 
 from zkv.client.app_connections import AppConnection, AsyncAppConnection
+from zkv.client.migrations.declarations import Declarations
 from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
@@ -25,8 +26,11 @@ C = TypeVar("C", AppConnection, AsyncAppConnection)
 class _Directory(Generic[C]):
     """The operations of both kinds of app."""
 
-    def __init__(self, app: str, connection: C, buffer: TransactionBuffer | None = None) -> None:
+    def __init__(
+        self, app: str, connection: C, declared: Declarations, buffer: TransactionBuffer | None = None
+    ) -> None:
         self._app = app
+        self._declared = declared
         self._connection: C = connection
         self._buffer = buffer
 
@@ -40,6 +44,11 @@ class _Directory(Generic[C]):
         if self._buffer is None:
             refuse_plain_write(self._connection.ask)
         tenant, known = Tenant(self._app, name_text(name)), self._connection.known_tenants
+        if any(self._declared.per_tenant.values()):
+            from zkv.client.migrations.templates import offer_templates  # the document store takes long to load
+
+            store = self._connection.client.documents(self._app)._scope.store()
+            yield from offer_templates(store, self._app, self._declared)
         return (yield from directory.create(tenant, known, surroundings(), self._buffer))
 
     def _drop(self, name: TenantName) -> Steps[bool]:
@@ -99,7 +108,7 @@ class Tenants(_Directory[AppConnection]):
 
     def within(self, txn: Transaction) -> "Tenants":
         """Return the tenants in a transaction, which can create one and write into it."""
-        return Tenants(self._app, self._connection, self._joined(txn, Transaction))
+        return Tenants(self._app, self._connection, self._declared, self._joined(txn, Transaction))
 
     def __contains__(self, name: TenantName) -> bool:
         return self.exists(name)
@@ -134,7 +143,7 @@ class AsyncTenants(_Directory[AsyncAppConnection]):
         return await run_async(self._connection.ask, self._names(held))
 
     def within(self, txn: AsyncTransaction) -> "AsyncTenants":
-        return AsyncTenants(self._app, self._connection, self._joined(txn, AsyncTransaction))
+        return AsyncTenants(self._app, self._connection, self._declared, self._joined(txn, AsyncTransaction))
 
     async def __aiter__(self) -> AsyncIterator[str]:
         for name in await self.names():

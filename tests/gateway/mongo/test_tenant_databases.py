@@ -54,8 +54,19 @@ def test_a_command_needs_the_tenant_and_the_right_on_all_of_its_app(
     assert "app billing has no tenant 'acme'" in reply["errmsg"]
 
 
+def test_the_list_of_databases_has_the_tenants_that_the_user_may_read(secured: Secured, shop: TenantShop) -> None:
+    def names(user: str, **fields: Any) -> list[tuple[str, bool]]:
+        listed = secured.ok(user, {"listDatabases": 1, "$db": "admin", **fields})["databases"]
+        return [(one["name"], one["empty"]) for one in listed]
+
+    shop.create("acme.com")
+    secured.insert("billing:acme%2Ecom.invoices", {"_id": 1})
+    secured.grant("other", (Right.READ, "documents.billing.invoices"))
+    assert names("owner") == [("billing:acme", False), ("billing~:acme~2Ecom", False)]
+    assert names("owner", tenants=False) == names("other") == []
+
+
 def test_the_drop_of_the_database_leaves_the_tenant(secured: Secured, shop: TenantShop) -> None:
-    assert secured.ok("owner", {"listDatabases": 1, "$db": "admin"})["databases"] == []
     assert secured.ok("owner", {"dropDatabase": 1} | ACME)["dropped"] == "billing:acme"
     assert secured.ok("owner", {"listCollections": 1} | ACME)["cursor"]["firstBatch"] == []
     secured.insert("billing:acme.invoices", {"_id": 2})

@@ -40,10 +40,9 @@ def test_a_driver_uses_a_tenant_as_a_database():
             assert [one["number"] for one in portable.invoices.find(sort=[("number", 1)], batch_size=2)] == [7, 8, 9]
             asked = ["dbStats", "listCollections", {"find": "invoices"}, {"explain": {"find": "invoices"}}]
             replies = [acme.command(one) for one in (*asked, {"collStats": "invoices"}, {"listIndexes": "invoices"})]
-            for refused in (acme.watch, lambda: acme.invoices.insert_one({"_id": 1})):
-                with pytest.raises(OperationFailure) as caught:
-                    refused()
-                replies.append(caught.value.details)
+            with pytest.raises(OperationFailure) as caught:
+                acme.invoices.insert_one({"_id": 1})
+            replies.append(caught.value.details)
             for reply in replies:  # a user may copy the name into a connection string
                 assert portable.name in str(reply)
                 assert f"{acme.name}." not in str(reply)
@@ -56,7 +55,7 @@ def test_a_driver_uses_a_tenant_as_a_database():
         assert acme.invoices.aggregate([{"$lookup": join}]).next()["plan"] == [{"_id": "gold"}]
         assert acme.list_collection_names() == ["invoices", "payments"]
         assert acme.command("dbStats")["objects"] == 2
-        assert driver.list_database_names() == ["billing"]
+        assert driver.list_database_names() == ["billing", portable.name]
         with acme.watch() as changes:
             driver.drop_database(acme.name)
             assert [one["operationType"] for one in changes] == ["drop", "drop", "dropDatabase", "invalidate"]

@@ -4,10 +4,11 @@ The documents come before the indexes, because a migration can remove the duplic
 """
 
 from zkv.client.migrations.collections import CollectionRun
-from zkv.client.migrations.declarations import Declarations
+from zkv.client.migrations.declarations import Declarations, DeclaredCollection
 from zkv.client.migrations.placements import PlacementsRun
 from zkv.client.migrations.queues import migrate_queues
 from zkv.client.migrations.report import MigrationReport, Progress
+from zkv.client.migrations.templates import store_template
 from zkv.client.migrations.tenants import TenantsRun, inside
 from zkv.client.tasks.definitions import AppTasks
 from zkv.client.tenants.context import TenantName, name_text
@@ -35,8 +36,13 @@ def migrate(
     app, report, collections = tasks.name, MigrationReport(check), declared.collections()
     progress = progress or (lambda *_: None)
     placements = PlacementsRun(store, app, report, changes=not check and tenant is None)
-    for name in (yield from placements.misplaced(declared.per_tenant)):
+    misplaced = yield from placements.misplaced(declared.per_tenant)
+    for name in misplaced:
         collections.pop(name, None)
+    # Before the tenants are listed, so that a collection that this run misses begins with the new declarations.
+    for name in sorted(declared.per_tenant.keys() - misplaced) if not check and tenant is None else ():
+        one = collections.get(name, DeclaredCollection())
+        yield from store_template(store, Namespace(app, name), one, prune=prune)
     of_tenants = TenantsRun(store, app, collections, report, progress, prune=prune)
     if not check:  # before any results are dropped, so that those which replace them have the groups
         yield from record_groupings(declared.groupings, replaces=prune and tenant is None)

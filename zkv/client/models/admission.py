@@ -10,6 +10,7 @@ from typing import NamedTuple
 from zkv.client.models.records import STOP_OLD_RELEASE, ModelRecords, Records
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.catalogue.due_records import is_of_tenant
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.model_records import behind, change_records, first_finding
@@ -95,4 +96,8 @@ class _Gate(NamedTuple):
         return self.admission.settle(self.store, collection)
 
     def with_records(self, new: Collection) -> Collection:
-        return new._replace(records=self.admission.records.own) if new.namespace == self.admission.namespace else new
+        if new.namespace != self.admission.namespace:
+            return new
+        records = self.admission.records
+        has_outline = not is_of_tenant(new) and records.mapping.tag is None  # other kinds can have any fields
+        return new._replace(records=records.own | {records.outline.as_record()} if has_outline else records.own)

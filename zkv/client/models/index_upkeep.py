@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cached_property, partial
 from typing import Any, Final, TypeVar
 
@@ -11,6 +11,7 @@ from zkv.client.models.form import ModelForm
 from zkv.client.models.index_repairs import Repair
 from zkv.client.models.indexes import DeclaredIndexes
 from zkv.client.models.readings import escapes
+from zkv.client.models.records import ModelRecords
 from zkv.core.client.steps import Steps
 from zkv.core.formats import tenants
 from zkv.documents.errors import Code, DocumentError, WriteConflict
@@ -18,6 +19,7 @@ from zkv.documents.store.catalogue.known_declarations import Declared, Status
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.first_writes import DOCUMENTS_MAX, FirstWrite
 from zkv.documents.store.index_builds.declarations import Declarations, Escapes
+from zkv.documents.store.index_builds.templates import Wanted, add_to_template
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import TABLE
@@ -28,7 +30,7 @@ T = TypeVar("T")
 log = logging.getLogger("zkv.models")
 _LACKS_INDEX: Final = "a declared index was dropped during the write"
 _READ_DOCUMENTS_MAX: Final = 200  # in a larger collection, a read builds only the indexes that it may need
-_CANNOT_BUILD: Final = (AccessDeniedError, CodecError, DocumentError, OutOfDiskSpace, QuotaExceeded)
+CANNOT_BUILD: Final = (AccessDeniedError, CodecError, DocumentError, OutOfDiskSpace, QuotaExceeded)
 
 
 @contextmanager
@@ -43,7 +45,7 @@ class IndexUpkeep:
     """The work on indexes for one call of a typed collection.
 
     Invariant: a document is written only to a state of the collection in which no declared index blocks. The one
-    exception is a `Repair`. The `form` is None for a collection of dicts.
+    exception is a `Repair`. The `form` and the `records` are None for a collection of dicts.
     """
 
     _repair: Repair | None = None
@@ -55,8 +57,9 @@ class IndexUpkeep:
         namespace: Namespace,
         indexes: DeclaredIndexes,
         form: ModelForm[Any] | None,
+        records: ModelRecords | None = None,
     ) -> None:
-        self._form = form
+        self._form, self._records = form, records
         self._store, self._client_store = store, scope.outer_store()
         self._buffer, self._is_in_transaction = scope.buffer, scope.buffer is not None
         self._namespace, self._indexes = namespace, indexes
@@ -83,7 +86,7 @@ class IndexUpkeep:
             return
         try:
             yield from self._prepare_read(with_ttl=has_hint or self._is_in_transaction)
-        except _CANNOT_BUILD as error:
+        except CANNOT_BUILD as error:
             log.info("cannot create the declared indexes of %s: %s", self._namespace, error)
 
     def check(self, collection: Collection, before: Document | None, after: Document) -> None:
@@ -127,6 +130,16 @@ class IndexUpkeep:
     def _declarations(self) -> Declarations:
         return self._declarations_of(self._client_store)
 
+    def _find(self) -> Steps[Collection | None]:
+        """Read the collection before its creation. If a tenant lacks it, add the declarations to its template."""
+        found = yield from self._first_write.find()
+        if found is None and tenants.tenant_of(self._namespace.database) is not None:
+            model = self._records
+            wanted = Wanted(self._indexes.specs, *((model.own, (model.outline,)) if model else ()))
+            with suppress(*CANNOT_BUILD):  # the creation reports it
+                yield from add_to_template(self._client_store._state, self._namespace, wanted)
+        return found
+
     def _declarations_of(self, store: DocumentStore) -> Declarations:
         return store.declared_indexes(self._namespace, self._indexes.specs, self._form, is_strict=self._form is None)
 
@@ -149,7 +162,7 @@ class IndexUpkeep:
         if not is_created and not self._creates_tenant():
             if not self._buffer.may_assume or self._client_store.cached(self._namespace) is not None:
                 return False
-            if (yield from without_checks(self._first_write.find())) is not None:
+            if (yield from without_checks(self._find())) is not None:
                 return False
         if creates and (is_created or not (yield from self._first_write.create_in(self._store))):
             yield from self._build_inside()
@@ -191,7 +204,7 @@ class IndexUpkeep:
         if missing - tried and (creates or with_ttl or (yield from self._is_quick(collection))):
             try:
                 yield from self._build(with_ttl=with_ttl)
-            except _CANNOT_BUILD:
+            except CANNOT_BUILD:
                 tried |= missing
                 raise
             tried |= missing
@@ -209,7 +222,7 @@ class IndexUpkeep:
         with _before_write():
             is_known = collection is not None and not self._has_work(collection)
             if not is_known:
-                collection = yield from self._outside(self._first_write.find())
+                collection = yield from self._outside(self._find())
         is_first = collection is None and not self._is_in_transaction and inserted <= DOCUMENTS_MAX
         if is_first and (done := (yield from self._first_write.commit_with(write))) is not None:
             return done[0]
@@ -233,7 +246,7 @@ class IndexUpkeep:
         return any(one.blocks or one.status is Status.UNRECORDED for one in self._declarations.compare(collection))
 
     def _build(self, *, is_explicit: bool = False, with_ttl: bool = True) -> Steps[Collection]:
-        current = yield from self._outside(self._first_write.find())
+        current = yield from self._outside(self._find())
         return (yield from self._build_from(current, is_explicit=is_explicit, with_ttl=with_ttl))
 
     def _build_from(

@@ -164,7 +164,9 @@ class ModelMethods(Generic[M]):
         self._store = gated.store() if scope.buffer is None else declared.admission.gated(scope.store())
         self._namespace, self._mapping, self._form = declared.namespace, declared.mapping, declared.form
         self._duplicates = declared.duplicates
-        self._upkeep = IndexUpkeep(gated, self._store, declared.namespace, declared.indexes, self._form)
+        self._upkeep = IndexUpkeep(
+            gated, self._store, declared.namespace, declared.indexes, self._form, declared.records
+        )
 
     def insert_one(self, document: M) -> Steps[InsertOneResult]:
         """Insert a model, and return its id. An id that is None is generated, and set unless the model is frozen."""

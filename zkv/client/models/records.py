@@ -9,7 +9,7 @@ three texts:
 - `("union", "lines.note", "remark")`: as `"name"`, but another variant of a union stores `note` there.
 
 A record that concerns one kind has its tag after a colon, as in `"name:'admin'"`. A path leaves out the positions in
-arrays, and has `*` for the key of a dict. Records with other first texts mean nothing.
+arrays, and has `*` for the key of a dict. Records with other first texts mean nothing to a model.
 """
 
 from collections import Counter, deque
@@ -19,7 +19,9 @@ from functools import cached_property
 from typing import Any, Final
 
 from zkv.client.models.mapping import ModelMapping
+from zkv.client.models.outlines import outline_of
 from zkv.client.models.shapes import Field, Refused, Shape, fields_in
+from zkv.documents.store.catalogue.outlines import Outline
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import ModelRecord
 
@@ -61,6 +63,11 @@ class ModelRecords:
         names = [("union" if self.stores(path) else _NAME, path, new) for path, new in self.other_names]
         tag = [] if self.mapping.tag is None else [(TAG, "", self.mapping.tag)]
         return frozenset([*tag, *((what + kind, path, new) for what, path, new in names for kind in self.kinds)])
+
+    @cached_property
+    def outline(self) -> Outline:
+        """What an import needs to know of the model."""
+        return outline_of(self.mapping)
 
     @cached_property
     def kinds(self) -> list[str]:

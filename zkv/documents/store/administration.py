@@ -119,9 +119,9 @@ class Administration:
         """List the collections that the user may read, in `database` or in all, without reading their indexes."""
         return (yield from self._state.catalogue.all_names(database))
 
-    def list_databases(self) -> Steps[list[str]]:
+    def list_databases(self, *, with_tenants: bool = False) -> Steps[list[str]]:
         """Return the sorted names of the databases that have a collection or a view that the user may read."""
-        return (yield from collection_commands.list_databases(self._state))
+        return (yield from collection_commands.list_databases(self._state, with_tenants=with_tenants))
 
     def drop_database(self, database: str) -> Steps[Document]:
         """Drop all collections and views of a database. Returns `{"dropped": database}`, or {} if it had none."""

@@ -14,6 +14,7 @@ from zkv.documents.errors import Code, DocumentError, WriteConflict
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.state import attempts
+from zkv.documents.store.catalogue.templates import Template
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.declarations import Specs, records_of
 from zkv.documents.store.index_builds.guard_builds import add_usual_to_empty
@@ -130,7 +131,7 @@ def create_like(store: DocumentStore, namespace: Namespace, like: Collection) ->
     ]
 
     def create(catalogue: Catalogue) -> Steps[None]:
-        if (yield from catalogue.create(namespace, like.options, has_text=like.has_text)):
+        if (yield from catalogue.create(namespace, like.options, has_text=like.has_text, adapt=lambda _: Template())):
             new = yield from catalogue.find_or_create(namespace)
             puts = [Put(new.prefixes[0] + key, value) for key, value in records.items()]
             new = new._replace(records=like.records, text_readers=like.text_readers)

@@ -36,6 +36,7 @@ from zkv.documents.store.catalogue.reads import name_in as name_in
 from zkv.documents.store.catalogue.reads import read_rows as read_rows
 from zkv.documents.store.catalogue.reads import rows_with_prefix as rows_with_prefix
 from zkv.documents.store.catalogue.retries_after_many_drops import outdate_forgotten
+from zkv.documents.store.catalogue.templates import Template, read_template
 from zkv.documents.store.catalogue.tenancy import NO_TENANCY, Site, Tenancy
 from zkv.documents.store.catalogue.unused_ids import unused_id_checks
 from zkv.documents.store.catalogue.validators import validation_of
@@ -75,6 +76,7 @@ EARLIER_NAME_TTL_MS: Final = KEEP_CHANGES_MS_MAX + 86_400_000  # longer than any
 
 
 Requirement = Callable[[Collection | None], object]  # raises DocumentError if the collection does not suit a command
+Adapt = Callable[[Template], Template]  # selects what a new collection takes from the template of its name
 
 
 class Catalogue:
@@ -259,6 +261,7 @@ class Catalogue:
         *,
         is_sharded: bool = False,
         has_text: Mapping[str, bool] | None = None,
+        adapt: Adapt = lambda template: template,
     ) -> Steps[bool]:
         """Create a collection, or return False if the name is taken. See `Collection` for `has_text`."""
         check_new_name(namespace)
@@ -268,16 +271,16 @@ class Catalogue:
             new = self._new(site, namespace, options or {}, indexes, is_sharded=is_sharded)
             return new._replace(has_text=has_text or {})
 
-        return (yield from self._create(namespace, define))
+        return (yield from self._create(namespace, define, namespace, adapt))
 
-    def create_temporary(self, namespace: Namespace, like: Collection | None) -> Steps[None]:
-        """Create an empty collection with the options, ready indexes and shard key of `like`, if that is given.
+    def create_temporary(self, namespace: Namespace, like: Collection | Namespace) -> Steps[None]:
+        """Create an empty collection with the options, ready indexes and shard key of `like`, or as for that free name.
 
         Unlike `create`, this accepts the temporary names that are reserved for `$out`.
         """
         check_name(namespace)
-        if like is None:
-            yield from self._create(namespace, lambda site: self._new(site, namespace, {}, (), is_sharded=False))
+        if isinstance(like, Namespace):
+            yield from self._create(namespace, lambda site: self._new(site, namespace, {}, (), is_sharded=False), like)
         else:
             yield from self._create(namespace, lambda site: self._new_like(site, namespace, like))
 
@@ -479,12 +482,24 @@ class Catalogue:
             yield from read_row(cast(PutIf, operations[0]).key)  # waits for the other transaction
         return outcome.failed is None
 
-    def _create(self, namespace: Namespace, define: Callable[[Site], Collection]) -> Steps[bool]:
-        """Create the collection from `define`, which is called again if its id is in use. False: its name is taken."""
+    def _create(
+        self,
+        namespace: Namespace,
+        define: Callable[[Site], Collection],
+        named: Namespace | None = None,
+        adapt: Adapt = lambda template: template,
+    ) -> Steps[bool]:
+        """Create the collection from `define`, which is called again if its id is in use. False: its name is taken.
+
+        In a tenant, it also gets the template of `named`.
+        """
         self.authority.require(Right.WRITE, namespace)
         while True:
             site = yield from self.site_of(namespace.database)
-            new = define(site) if self.gate is None else self.gate.with_records(define(site))
+            new, declared = define(site), list[AtomicOperation]()
+            if site.prefix and named is not None:
+                new, declared = yield from self._with_template(new, named, adapt)
+            new = new if self.gate is None else self.gate.with_records(new)
             self.forget(new.namespace)
             put = PutIf(name_key(*new.namespace), encode_name_row(new), 0)
             gain = yield from reused_names.gain_rows(new, new.namespace, None, self.stamp())
@@ -492,12 +507,23 @@ class Catalogue:
             if self.placements is not None:
                 checks += yield from self.placements.before_creation(namespace)
             work = due_records.of_work(new) if is_temporary(namespace) else []
-            if (yield from self.write([put, *checks, *_root_marks(new), *gain, *index_rows(new), *work])):
+            if (yield from self.write([put, *checks, *_root_marks(new), *gain, *index_rows(new), *work, *declared])):
                 return True
             if (yield from read_row(put.key)) is not None:
                 return False
             if self.placements is not None:  # it raises if the tenants have got the name
                 yield from self.without_view(namespace)
+
+    def _with_template(
+        self, new: Collection, named: Namespace, adapt: Adapt
+    ) -> Steps[tuple[Collection, list[AtomicOperation]]]:
+        """An app has its own declarations, so a recent template will do, and its commit stays in the tenant's shard."""
+        if self.placements is not None and self.placements.refuses:
+            new, rows = adapt((yield from self.placements.recent_template(named)).template).applied_to(new)
+            return new, [*rows]
+        template = yield from read_template(named)
+        new, rows = adapt(template).applied_to(new)
+        return new, [*rows, template.unchanged(named)]
 
     def _noted(self, collection: Collection, some: Sequence[collection_event_notes.Note]) -> list[AtomicOperation]:
         return [collection_event_notes.collection_notes(collection, some, self.stamp())] if some else []

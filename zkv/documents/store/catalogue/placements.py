@@ -10,7 +10,7 @@ their client fill the same cache, so they note which of its collections an app w
 """
 
 import re
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Hashable, Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
@@ -24,6 +24,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.store.catalogue.eviction import trim
 from zkv.documents.store.catalogue.name_rules import is_temporary
 from zkv.documents.store.catalogue.reads import read_collection, read_rows
+from zkv.documents.store.catalogue.templates import Template, read_template, template_key
 from zkv.documents.store.catalogue.tenancy import Tenancy
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -109,18 +110,27 @@ def is_shared(namespace: Namespace) -> InvalidRequest:
     return InvalidRequest(f"the collection {name} of app {app} is shared, not per_tenant", advice=advice)
 
 
+class RecentTemplate(NamedTuple):
+    """A template that a client has read at `ms`, and the declarations that it has `offered` to it since."""
+
+    ms: int
+    template: Template
+    offered: set[Hashable]
+
+
 class KnownPlacements:
     """When a client has last found a name to be per tenant, and has last sampled the names in the tenants of an app.
 
     `misplaced` has the shared collections whose names belonged to the tenants at their last read.
     """
 
-    __slots__ = ("misplaced", "per_tenant_ms", "samples")
+    __slots__ = ("misplaced", "per_tenant_ms", "samples", "templates")
 
     def __init__(self) -> None:
         self.misplaced: set[Namespace] = set()
         self.per_tenant_ms: dict[Namespace, int] = {}
         self.samples: dict[str, tuple[int, frozenset[str]]] = {}
+        self.templates: dict[bytes, RecentTemplate] = {}
 
 
 class Placements(NamedTuple):
@@ -170,6 +180,22 @@ class Placements(NamedTuple):
             del self.known.samples[app]
             yield from self._outside(self._require_none_in_tenants(namespace, {}))
         return [CheckVersion(record_key(*namespace), 0)]
+
+    def recent_template(self, namespace: Namespace) -> Steps[RecentTemplate]:
+        """Return the template for a collection. A client relies on it as long as on a record."""
+        recent = self.known.templates.get(template_key(namespace))
+        if recent is None or not self._is_recent(recent.ms):
+            read = read_template(namespace)
+            recent = self.note_template(namespace, (yield from read if self.outside is None else self.outside(read)))
+        return recent
+
+    def note_template(self, namespace: Namespace, template: Template) -> RecentTemplate:
+        """Cache a template that this client has just read or written."""
+        recent = self.known.templates[template_key(namespace)] = RecentTemplate(
+            self.environment().now_ms, template, set()
+        )
+        trim(self.known.templates, limits.CACHED_COLLECTIONS)
+        return recent
 
     def _require_per_tenant(self, namespace: Namespace, *, is_used: bool = False, creates: bool = False) -> Steps[None]:
         """`is_used`: the tenant has the collection, which `share` rules out. So a record of any age will do."""

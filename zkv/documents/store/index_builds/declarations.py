@@ -23,6 +23,7 @@ from zkv.documents.store.catalogue.catalogue import check, read_rows, rows_with_
 from zkv.documents.store.catalogue.forms import Cause, Form, first_marks
 from zkv.documents.store.catalogue.known_declarations import Declared, FailedBuild, KnownDeclarations, Status
 from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.catalogue.templates import BLANK, Template
 from zkv.documents.store.index_builds.build_leases import LongBuild, within_call
 from zkv.documents.store.index_builds.builds import add_to_empty, try_build
 from zkv.documents.store.indexes.declared import (
@@ -141,7 +142,7 @@ class Declarations:
     def create(self, *, with_ttl: bool = True) -> Steps[bool]:
         """In a transaction, create the collection with its indexes and their records. False: the name is taken."""
         catalogue = self._state.catalogue
-        if not (yield from catalogue.create(self._namespace, has_text=first_marks(self._form))):
+        if not (yield from self._create_empty(self._state)):
             return False
         collection = yield from catalogue.find_or_create(self._namespace)
         for one in self.compare(collection):
@@ -176,7 +177,7 @@ class Declarations:
         for _ in attempts():
             collection, current = current or (yield from state.catalogue.current(self._namespace)), None
             if collection is None:
-                yield from state.catalogue.create(self._namespace, has_text=first_marks(self._form))
+                yield from self._create_empty(state)
                 continue
             first = first or collection
             # The records are read after the state that a build requires. So no build undoes a later migration.
@@ -194,6 +195,17 @@ class Declarations:
             steps = self._advance(state, collection, chosen, first, None if chosen.fingerprint in checked else escapes)
             (checked if (yield from self._succeeds(collection, chosen, steps)) else failed).add(chosen.fingerprint)
         raise AssertionError("`attempts` ends with an error")
+
+    def _create_empty(self, state: StoreState) -> Steps[bool]:
+        """In a tenant, the collection begins with the indexes that the last migration had beside these ones."""
+
+        def of_others(template: Template) -> Template:
+            names = {spec["name"] for spec in self._specs}
+            others = [one for one in template.indexes if one.is_migrated and one.definition.name not in names]
+            own = definitions(BLANK, self._specs) if others else []
+            return Template(tuple(one for one in others if not is_related(one.definition, own)))
+
+        return state.catalogue.create(self._namespace, has_text=first_marks(self._form), adapt=of_others)
 
     def _succeeds(self, collection: Collection, declared: Declared, steps: Steps[None]) -> Steps[bool]:
         """Run the steps towards an index, and note their failure."""

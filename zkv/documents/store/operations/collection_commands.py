@@ -1,25 +1,33 @@
 """Creates, drops, renames and lists collections and databases."""
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Final
 
+from zkv.core.access.rules import Right
+from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.steps import Pause
+from zkv.core.formats import apps, tenants
+from zkv.core.formats.tenant_spellings import shown
 from zkv.core.protocol.owners import OWNER_LEASE_END_MS
 from zkv.documents.collation import parse_collation
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.capped.options import cap_changes, refuse_in_transaction, with_checked_cap
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.garbage import delete_some
+from zkv.documents.store.catalogue.reads import listed_names
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.tenancy import refuse_sharding
 from zkv.documents.store.catalogue.validators import IMAGES, OPTIONS, check_options
 from zkv.documents.store.catalogue.view import View
 from zkv.documents.store.changes.collection_event_notes import modification_note
+from zkv.documents.store.index_builds.templates import in_collation, require_declared_indexes
 from zkv.documents.store.indexes.option_changes import modified_indexes
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import name_key
 from zkv.documents.store.layout.requests import Steps, unfinished
+from zkv.documents.store.operations.upkeep_duties import apps_with_tenants
 from zkv.documents.store.views import definitions as views
 
 _UNSUPPORTED: Final = ("timeseries", "clusteredIndex", "encryptedFields")
@@ -48,7 +56,8 @@ def create_collection(
         if is_sharded:
             raise DocumentError("can't shard a capped collection", Code.InvalidOptions)
         refuse_in_transaction(state)
-    if not (yield from state.catalogue.create(namespace, options, is_sharded=is_sharded)):
+    adapt = partial(in_collation, options)
+    if not (yield from state.catalogue.create(namespace, options, is_sharded=is_sharded, adapt=adapt)):
         raise DocumentError(f"Collection {namespace} already exists.", Code.NamespaceExists)
 
 
@@ -93,6 +102,7 @@ def rename_collection(
     state: StoreState, source: Namespace, target: Namespace, *, replaces: bool, has_users: bool
 ) -> Steps[None]:
     """Rename a collection. With `replaces`, a collection that already has the target name is dropped."""
+    yield from require_declared_indexes(state, source, target)
     replaced = yield from state.catalogue.rename(source, target, replaces=replaces)
     if source.database != target.database and has_users:
         yield from unfinished(_await_owner_leases(target), "the collection has its new name")
@@ -114,13 +124,22 @@ def list_collections(state: StoreState, database: str, prefix: str) -> Steps[lis
     return [*collections, *map(views.described, (yield from state.catalogue.all_views(database, prefix)))]
 
 
-def list_databases(state: StoreState) -> Steps[list[str]]:
+def list_databases(state: StoreState, *, with_tenants: bool) -> Steps[list[str]]:
     """Return the sorted names of the databases that have a collection or a view that the user may read."""
     found: list[Collection | View] = [
         *(yield from state.catalogue.all_names()),
         *(yield from state.catalogue.all_views()),
     ]
-    return sorted({one.namespace.database for one in found})
+    names = {one.namespace.database for one in found}
+    authority = state.catalogue.authority
+    for app in (yield from apps_with_tenants()) if with_tenants else ():
+        if authority.may_some(Right.READ, app):
+            prefixes = [tenants.catalogue_prefix(partition) + b"n" for partition in apps.partitions(app)]
+            for listed in (yield from concurrently([listed_names(prefix) for prefix in prefixes])):
+                names.update(
+                    shown(one.namespace.database) for one in listed if authority.may(Right.READ, one.namespace)
+                )
+    return sorted(names)
 
 
 def list_indexes(state: StoreState, namespace: Namespace) -> Steps[list[Document]]:

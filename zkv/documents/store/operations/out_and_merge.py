@@ -67,7 +67,7 @@ def replace_collection(state: StoreState, target: Namespace, results: Iterator[D
     state = state._replace(catalogue=state.catalogue.acting_for(StandIn(state.catalogue.authority, new, target)))
     lease = Lease(state, new.collection.encode())
     yield from lease.renew()
-    yield from state.catalogue.create_temporary(new, before)
+    yield from state.catalogue.create_temporary(new, before or target)
     catalogue = state.catalogue.requiring(new, _require_temporary).requiring(target, partial(_require_like, before))
     try:
         if before is not None:

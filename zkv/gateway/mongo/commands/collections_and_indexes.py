@@ -155,14 +155,19 @@ async def _matching(call: Call, found: list[dict[str, Any]]) -> list[dict[str, A
     return await call.run(at_once(lambda: list(filter(compile_filter(spec).matches, found))))
 
 
-@command("listDatabases", right=Needs.READ, fields={**_LIST_FIELDS, "authorizedDatabases": FLAG}, is_for_admin=True)
+@command(
+    "listDatabases",
+    right=Needs.READ,
+    fields={**_LIST_FIELDS, "authorizedDatabases": FLAG, "tenants": FLAG},
+    is_for_admin=True,
+)
 async def list_databases(call: Call) -> Reply:
-    """The databases with collections that the user may read, and estimates of their sizes."""
-    names = await call.run(call.store.list_databases())
+    """The databases with collections that the user may read, and their sizes. `tenants: false` leaves out tenants."""
+    names = await call.run(call.store.list_databases(with_tenants=bool(call.command.get("tenants", True))))
     databases: list[dict[str, Any]] = [{"name": name} for name in names]
     if not call.command.get("nameOnly"):
         for one in databases:
-            size = await _estimated_size(call, one["name"])
+            size = await _estimated_size(call, stored_database(one["name"]))
             one |= {"sizeOnDisk": bson.Int64(size or 0), "empty": size == 0}
     listed = await _matching(call, databases)
     if call.command.get("nameOnly"):

@@ -1,0 +1,89 @@
+"""Describes a model by its outline, against which an import checks documents: see `catalogue.outlines`."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from datetime import date, datetime
+from decimal import Decimal
+from enum import Enum, EnumType, Flag
+from typing import Any, Final, Literal
+from uuid import UUID
+
+from bson import ObjectId
+
+from zkv.client.models.mapping import ModelMapping
+from zkv.client.models.shapes import Field, Refused, Shape, fields_in, has_fields, is_array
+from zkv.client.models.text_forms import is_stored_as_text
+from zkv.documents.store.catalogue.outlines import FieldOutline, Outline
+
+_TYPES: Final[dict[type, str]] = {
+    str: "text",
+    int: "int",
+    float: "float",
+    Decimal: "decimal",
+    bool: "bool",
+    datetime: "date",
+    date: "day",
+    UUID: "uuid",
+    ObjectId: "objectid",
+}
+_CHOICES: Final = (str, int, bool)
+_LEVELS_MAX: Final = 3  # of nested models; a model can contain itself
+
+
+def outline_of(mapping: ModelMapping[Any]) -> Outline:
+    """Describe a model. What only its code can decide, such as a validator, counts as fitting."""
+    model = mapping.model
+    forbids = getattr(model, "model_config", {}).get("extra") == "forbid"
+    forbids |= getattr(getattr(model, "__struct_config__", None), "forbid_unknown_fields", False)
+    kinds = mapping.kinds if all(type(one) in _CHOICES for one in mapping.kinds) else ()
+    return Outline(model.__name__, _fields(mapping.fields, _LEVELS_MAX), mapping.tag or "", kinds, forbids)
+
+
+def _fields(fields: Sequence[Field], levels: int) -> tuple[FieldOutline, ...]:
+    return tuple(_field(one, levels) for one in fields)
+
+
+def _field(field: Field, levels: int) -> FieldOutline:
+    other_names = tuple(name for name in dict.fromkeys((field.name, *field.other_names)) if name != field.stored)
+    is_required = field.is_required
+    with suppress(Refused, NameError):  # an annotation that cannot be resolved matters only if it has a value
+        shape = field.shape
+        types = [name for kind, arguments in shape.options for name in _types(kind, arguments)]
+        if "" not in types and (not field.converts or set(types) == {"text"}):
+            is_nested = levels > 1 and len(shape.models) == len(shape.options) == 1
+            inner = _fields(fields_in(shape.models[0]), levels - 1) if is_nested else ()
+            choices = () if field.converts else _choices(shape)
+            unique = tuple(dict.fromkeys(types))
+            # A read refuses to make up a time, an id or a number. The factory is not called, since it can count.
+            is_required |= field.has_factory and {"array", "object"}.isdisjoint(types)
+            return FieldOutline(field.stored, unique, is_required, shape.allows_none, choices, other_names, inner)
+    return FieldOutline(field.stored, (), is_required, True, (), other_names)
+
+
+def _types(kind: Any, arguments: tuple[Any, ...]) -> list[str]:
+    """Name the types of one alternative of an annotation. "" stands for an unknown one."""
+    if kind is Literal or isinstance(kind, EnumType):
+        choices: Iterable[Any] = kind if isinstance(kind, EnumType) else arguments
+        return [_TYPES.get(type(_value(one)), "") for one in choices if one is not None]
+    if not isinstance(kind, type) or kind in _TYPES:
+        return [_TYPES.get(kind, "")]
+    if has_fields(kind) or issubclass(kind, Mapping):
+        return ["object"]
+    is_text = is_stored_as_text(kind) or kind.__name__ == "SecretStr"
+    return ["text" if is_text else "array" if is_array(kind) else ""]
+
+
+def _choices(shape: Shape) -> tuple[Any, ...]:
+    """List the stored values of a shape that has only literals and enums with fixed members."""
+    is_closed = all(kind is Literal or _has_fixed_members(kind) for kind, _ in shape.options)
+    values = tuple(_value(one) for one in shape.choices if one is not None)
+    return values if is_closed and all(type(one) in _CHOICES for one in values) else ()
+
+
+def _has_fixed_members(kind: Any) -> bool:
+    is_enum = issubclass(kind, Enum) and not issubclass(kind, Flag)
+    return is_enum and kind._missing_.__qualname__ == Enum._missing_.__qualname__
+
+
+def _value(choice: Any) -> Any:
+    return choice.value if isinstance(choice, Enum) else choice

@@ -1,0 +1,60 @@
+"""The *outline* of a model: the names and types of its fields, for an import, which does not have the model's code.
+
+The template of a name has the outlines that were declared for it. A shared collection also records that of the model
+which has created it.
+"""
+
+from typing import Final
+
+import msgspec
+
+from zkv.documents.store.layout.collection import ModelRecord
+
+_RECORD: Final = "outline"
+Choice = str | int | bool
+
+
+class FieldOutline(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One field, by its stored name.
+
+    - `types`: text, int, float, decimal, bool, date, day, uuid, objectid, array or object. Without any, all values fit.
+    - `choices`: the only values that fit, if there are any.
+    - `other_names`: those that the field has in Python, or had earlier.
+    - `fields`: those of a nested model.
+    """
+
+    name: str
+    types: tuple[str, ...] = ()
+    is_required: bool = False
+    allows_none: bool = False
+    choices: tuple[Choice, ...] = ()
+    other_names: tuple[str, ...] = ()
+    fields: "tuple[FieldOutline, ...]" = ()
+
+
+class Outline(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One model. With `kinds`, it reads only the documents whose `tag` has one of them."""
+
+    name: str
+    fields: tuple[FieldOutline, ...]
+    tag: str = ""
+    kinds: tuple[Choice, ...] = ()
+    forbids_other_fields: bool = False
+
+    def encoded(self) -> str:
+        """Return the stored text."""
+        return msgspec.json.encode(self).decode()
+
+    def as_record(self) -> ModelRecord:
+        """Return the record for the index row of a collection."""
+        return _RECORD, "", self.encoded()
+
+
+def decode_outline(text: str) -> Outline:
+    """Undo `Outline.encoded`."""
+    return msgspec.json.decode(text, type=Outline)
+
+
+def outlines_in(records: frozenset[ModelRecord]) -> tuple[Outline, ...]:
+    """Select the outlines among the records of a collection."""
+    return tuple(decode_outline(text) for what, _, text in sorted(records) if what == _RECORD)

@@ -138,9 +138,9 @@ def test_csv_restores_text(form: Format, text: str) -> None:
 @pytest.mark.parametrize(
     ("above", "cause"),
     [
-        (b"Report,,\n,,\n", "looks like a title: Report"),
-        (b"# Exported: today\n# Source: shop\n", "looks like a title: # Exported: today"),
-        (b"Details,,,Values\n", "columns without a name.*rows above"),
+        (b"Report,,\n,,\n", "looks like a title.*'Report'"),
+        (b"# Exported: today\n# Source: shop\n", "looks like a title.*# Exported: today"),
+        (b"Details,,,Values\n", "columns without a name.*--skip-lines"),
     ],
 )
 def test_rows_above_the_header_are_named_before_any_document(above: bytes, cause: str) -> None:
@@ -181,5 +181,7 @@ def test_single_object_with_records_is_named() -> None:
 def test_tsv_is_refused_if_columns_or_rows_would_merge(content: bytes, cause: str) -> None:
     with pytest.raises(InvalidRequest, match=cause):
         read(content, Format.tsv)
-    with read_documents(io.BytesIO(content), Format.tsv, Reading(delimiter="tab"), Typing(), print) as lines:
+    with read_documents(
+        io.BytesIO(content), Format.tsv, Reading(delimiter="tab", header=True), Typing(), print
+    ) as lines:
         assert [line.fault for line in lines] == [""]

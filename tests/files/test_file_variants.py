@@ -141,7 +141,7 @@ def test_lone_carriage_returns_in_json_lines_are_named() -> None:
     ],
 )
 def test_labels_above_the_header_are_refused(text: str) -> None:
-    assert "delete the rows above the header" in refusal(text.encode(), reading=Reading(key=ALL_FIELDS))
+    assert "use --skip-lines" in refusal(text.encode(), reading=Reading(key=ALL_FIELDS))
 
 
 def test_empty_row_above_data_or_with_the_option_is_skipped() -> None:

@@ -2,13 +2,16 @@
 
 import csv
 import io
+from uuid import UUID
 
 import pytest
+from bson import Binary
 from hypothesis import given
 from hypothesis import strategies as st
 
 from zkv import limits
 from zkv.errors import InvalidRequest
+from zkv.files.documents import write_documents
 from zkv.files.formats import Format, read_lines, write_long_row, write_row
 from zkv.files.formula_guards import BYTE_ORDER_MARK, GUARD
 
@@ -72,3 +75,16 @@ def test_large_value_is_refused_with_the_format_that_takes_it() -> None:
 def test_largest_value_is_restored_with_all_its_guards(piece: bytes) -> None:
     value = piece * (limits.VALUE_BYTES_MAX // len(piece))
     assert rows_of(b"k,v\r\n" * 3 + write_row(Format.spreadsheet)(b"a", value))[3:] == [(b"a", value)]
+
+
+@pytest.mark.parametrize("text", ["00123", "1/2", "1E5", "1.50", "3 pm", "MARCH1", "5 %", "TRUE", "1" * 16, "'a"])
+def test_text_that_could_be_converted_has_a_guard(text: str) -> None:
+    assert write_row(Format.spreadsheet)(b"user1", text.encode()).decode() == f"user1,{GUARD}{text}\r\n"
+    lines = list(write_documents([{"_id": 7, "code": text}], Format.spreadsheet, lambda _: None))
+    assert lines[1].decode() == f"7,{GUARD}{text}\r\n"
+
+
+def test_a_uuid_is_written_as_its_text() -> None:
+    id = UUID(int=0xABC)
+    lines = list(write_documents([{"_id": Binary.from_uuid(id), "code": "12"}], Format.spreadsheet, lambda _: None))
+    assert lines[1].decode().replace(GUARD, "'").endswith(f"{id},'12\r\n")

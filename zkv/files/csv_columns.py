@@ -115,7 +115,7 @@ def column_names(header: Sequence[str] | None, width: int, reading: Reading) -> 
         raise InvalidRequest(f"{source} has no column {reading.key!r}: {names}", advice="use --key with one of them")
     if columns.count("") > 1:
         what = f"the header has columns without a name: {names}"
-        raise InvalidRequest(what, advice=f"delete the rows above the header, {RENAME_ADVICE}")
+        raise InvalidRequest(what, advice=f"skip the lines above the header with --skip-lines N, {RENAME_ADVICE}")
     if repeated := [name for name, count in Counter(columns).items() if count > 1]:
         raise InvalidRequest(f"the header has a column twice: {', '.join(repeated)}", advice=RENAME_ADVICE)
     return columns

@@ -21,7 +21,7 @@ from zkv.errors import InvalidRequest
 from zkv.files.csv_columns import column_names
 from zkv.files.csv_layout import Layout, has_content, has_titles, layout_of
 from zkv.files.encoding import BINARY, HEAD_BYTES, require_utf8
-from zkv.files.formula_guards import BYTE_ORDER_MARK, GUARD, guarded, unguarded
+from zkv.files.formula_guards import BYTE_ORDER_MARK, GUARD, guarded_value, unguarded
 from zkv.files.row import (
     EXACT,
     Line,
@@ -63,9 +63,9 @@ def write_csv(key: bytes, value: bytes) -> bytes:
 
 
 def write_spreadsheet(key: bytes, value: bytes) -> bytes:
-    """Return the row as `write_csv` does, but with guards so that a spreadsheet runs no cell as a formula."""
+    """Return the row as `write_csv` does, but with guards so that a spreadsheet runs and converts no text."""
     is_marked = needs_mark(key, value) or key.startswith(EXACT[:1])
-    return _line(_EXACT_GUARDED * is_marked + guarded(_text(key)), guarded(_text(value)))
+    return _line(_EXACT_GUARDED * is_marked + guarded_value(_text(key)), guarded_value(_text(value)))
 
 
 def refuse_long_row(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
@@ -115,8 +115,8 @@ def read_csv(source: io.BufferedReader, reading: Reading) -> Iterator[Line]:
     if is_for_spreadsheets:  # the byte order mark and the guards of such an export are no bytes of its rows
         source.read(len(BYTE_ORDER_MARK))
     head, layout = source.peek(), csv_layout(source, reading)
-    if reading.key is None and reading.header is None:
-        check_title(head, b",;\t", "delete it, or use --no-header to import it")
+    if reading.key is None and reading.header is None and not reading.skipped_lines:
+        check_title(head, b",;\t", "use --skip-lines 2 to skip it, or use --no-header to import it")
     text = io.TextIOWrapper(source, encoding="utf-8", errors="surrogateescape", newline="")
     for _ in range(layout.skipped):
         text.readline()

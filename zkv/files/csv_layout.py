@@ -3,7 +3,6 @@
 import csv
 import io
 import re
-from itertools import dropwhile
 from operator import ne
 from typing import NamedTuple
 
@@ -16,6 +15,8 @@ _NAMES = {name: delimiter for delimiter, name in _DELIMITERS.items()}
 _SEPARATOR_LINE = re.compile(r'"?sep=(.)"?\r?\n')  # Excel reads it and does not show it
 _NUMBER = re.compile(r"[-+]?[\d., ]*\d")
 _NUMBERED_ROWS_MIN = 2
+_LINE_END = re.compile(r"\r\n|\r|\n")
+_SHOWN_LINES_MAX = 5
 
 Rows = list[list[str]]
 
@@ -28,7 +29,7 @@ class Layout(NamedTuple):
     has_header: bool
     skipped: int
     width: int  # the most columns that one of the first rows has
-    is_header_unsure: bool  # the first row could also be data
+    unsure_titles: list[str]  # those of the header, if it could also be data
 
 
 def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
@@ -38,8 +39,12 @@ def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
     file is ambiguous and no option settles it.
     """
     separator = _SEPARATOR_LINE.match(head)
-    if separator is not None:
-        head = head[separator.end() :]
+    skipped = max(reading.skipped_lines, separator is not None)
+    lines = _LINE_END.split(head, skipped) if skipped else [head]
+    if len(lines) <= skipped:
+        advice = "give a lower number" if is_whole else "delete so many lines from the file"
+        raise InvalidRequest(f"--skip-lines {skipped} leaves none of the first lines", advice=advice)
+    head = lines[-1]
     if reading.delimiter is not None:
         delimiter = _delimiter_named(reading.delimiter)
     elif separator is not None:
@@ -58,14 +63,14 @@ def layout_of(head: str, reading: Reading, *, is_whole: bool) -> Layout:
         _check_pairs(rows, head, reading)
     elif rows:
         if has_header and reading.fields is None:
-            _check_header(rows)
+            _check_header(all_rows, skipped)
         has_key_title = bool(reading.key) and has_header and reading.key in map(str.strip, rows[0])
         if reading.header is None and not has_key_title:
             is_unsure = check_first_row(rows, reading.fields)
         if reading.header is None and has_header and not has_key_title:
-            _check_labels(all_rows)
+            _check_labels(all_rows, skipped)
     width = max(map(len, rows), default=0)
-    return Layout(delimiter, skips_spaces, has_header, int(separator is not None), width, is_unsure)
+    return Layout(delimiter, skips_spaces, has_header, skipped, width, rows[0] if is_unsure else [])
 
 
 def _delimiter_named(given: str) -> str:
@@ -120,30 +125,40 @@ def _check_pairs(rows: Rows, head: str, reading: Reading) -> None:
         )
 
 
-def _check_header(rows: Rows) -> None:
+def _check_header(all_rows: Rows, skipped: int) -> None:
     """Raise InvalidRequest if the first row seems to stand above the header, because most rows have more fields."""
-    if rows and not any(rows[0][1:]) and sum(any(row[1:]) for row in rows) * 2 > len(rows):
-        raise InvalidRequest(
-            f"the first row looks like a title: {rows[0][0]}",
-            advice="delete the rows above the header, or use --no-header if the file has none",
+    widths = [max([place for place, cell in enumerate(row, 1) if cell]) if has_content(row) else 0 for row in all_rows]
+    filled = list(filter(None, widths))
+    usual = sorted(filled)[(len(filled) - 1) // 2]
+    if filled[0] >= usual:
+        return
+    header = next(place for place, width in enumerate(widths) if width >= usual)
+    if filled[0] == 1:
+        raise _lines_above(
+            "the first row looks like a title", all_rows, header, skipped, "--no-header if there is none"
         )
-    width = max(place for place, cell in enumerate(rows[0], 1) if cell)
-    if sum(any(row[width:]) for row in rows) * 2 > len(rows):
-        raise InvalidRequest(
-            f"the first row has fewer columns than most rows: {', '.join(rows[0])}",
-            advice="delete the rows above the header; if this row is the header, give each column a title",
-        )
+    other = "--header --fields NAME,NAME,... if the first row is the header"
+    raise _lines_above("the first row has fewer columns than most rows", all_rows, header, skipped, other)
 
 
-def _check_labels(all_rows: Rows) -> None:
+def _check_labels(all_rows: Rows, skipped: int) -> None:
     """Raise InvalidRequest if a header follows the first empty row, as it does below lines of labels."""
-    from_first = dropwhile(lambda row: not has_content(row), all_rows)
-    below = list(filter(has_content, dropwhile(has_content, from_first)))
-    if below and begins_with_header(below):
-        raise InvalidRequest(
-            f"a row below an empty one looks like the header: {', '.join(below[0])}",
-            advice="delete the rows above the header, or use --header if the first row is the header",
-        )
+    filled = [place for place, row in enumerate(all_rows) if has_content(row)]
+    header = next((place for place in filled[1:] if not has_content(all_rows[place - 1])), None)
+    if header is not None and begins_with_header(list(filter(has_content, all_rows[header:]))):
+        other = "--header if the first row is the header"
+        raise _lines_above("a row below an empty one looks like the header", all_rows, header, skipped, other)
+
+
+def _lines_above(reason: str, all_rows: Rows, header: int, skipped: int, other: str) -> InvalidRequest:
+    """The refusal of the rows before the one at the place `header`. `other` is the option for another reading."""
+    above = all_rows[:header]
+    count = skipped + len(above) + sum(len(_LINE_END.findall(cell)) for row in above for cell in row)
+    shown = [repr(", ".join(filter(None, row))[:80]) for row in above if has_content(row)]
+    listed = ", ".join(shown[:_SHOWN_LINES_MAX]) + ", ..." * (len(shown) > _SHOWN_LINES_MAX)
+    lines = f"line {count} stands" if count == skipped + 1 else f"lines {skipped + 1} to {count} stand"
+    what = f"{reason}: {lines} above the header {', '.join(all_rows[header])!r}: {listed}"
+    return InvalidRequest(what, advice=f"use --skip-lines {count}, or {other}")
 
 
 def _is_header(rows: Rows, head: str) -> bool:

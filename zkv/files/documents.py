@@ -3,7 +3,7 @@
 import csv
 import io
 import json
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from tempfile import SpooledTemporaryFile
 from typing import IO, Any, BinaryIO, Final, NamedTuple
@@ -13,15 +13,20 @@ from zkv.files.column_types import Column, Mark
 from zkv.files.csv_file import csv_layout, read_csv
 from zkv.files.encoding import utf8_source
 from zkv.files.formats import Format, Reading, read_lines
-from zkv.files.formula_guards import BYTE_ORDER_MARK, escaped, guarded
+from zkv.files.formula_guards import BYTE_ORDER_MARK, escaped, guarded, guarded_text, guarded_value
 from zkv.files.given_types import GivenType, TypedColumn
 from zkv.files.json_wrappers import wrapper_advice
 from zkv.files.nested_fields import field_paths, nested
 from zkv.files.row import ALL_FIELDS, Line
 
 _MEMORY_BYTES_MAX: Final = 1024 * 1024  # of the rows that wait for a second pass; further ones go to a temporary file
+TEXT: Final = "text"  # as the type of a column
 Document = dict[str, Any]
 _Columns = list[Column | TypedColumn]
+_GUARDS: Final = {  # by the type of a column, in a file for spreadsheets
+    **dict.fromkeys((TEXT, "objectid", "uuid"), guarded_text),
+    **dict.fromkeys(("int", "long"), guarded_value),
+}
 
 
 class DocumentLine(NamedTuple):
@@ -36,23 +41,39 @@ class Typing(NamedTuple):
     """The options that decide the types of csv columns.
 
     `mark` is the decimal mark, or None to infer it for each column. The columns in `texts` stay text. In the other
-    columns, a cell with a text of `nulls` becomes null. The columns in `types` have given types.
+    columns, a cell with a text of `nulls` becomes null. The columns in `types` have given types. `known` has the types
+    that a model or a workbook gives to titles, which count unless an option names the column.
     """
 
     mark: Mark | None = None
     texts: tuple[str, ...] = ()
     nulls: tuple[str, ...] = ()
     types: tuple[GivenType, ...] = ()
+    known: Mapping[str, str] = {}
+
+
+class Table(NamedTuple):
+    """Documents as rows of cells, with the type of each title, and the options by which an import reads them as csv."""
+
+    types: dict[str, str]
+    rows: Iterator[list[str]]
+    import_options: str
 
 
 @contextmanager
 def read_documents(
-    source: BinaryIO, form: Format, reading: Reading, typing: Typing, tell: Callable[[str], None]
+    source: BinaryIO,
+    form: Format,
+    reading: Reading,
+    typing: Typing,
+    tell: Callable[[str], None],
+    titles: Iterable[str] = (),
 ) -> Iterator[Iterator[DocumentLine]]:
     """Provide an iterator over the documents of a file. An invalid line comes with a `fault`.
 
     The column or field `reading.key` becomes the `_id`. A csv file is first read to its end, and `tell` gets the
-    decision on each column that has numbers. Raises InvalidRequest if the file as a whole cannot be read.
+    decision on each column that has numbers. A first row with one of the `titles` is a header. Raises InvalidRequest if
+    the file as a whole cannot be read.
     """
     assumes_tabs = form is Format.tsv and reading.delimiter is None
     if assumes_tabs:
@@ -64,16 +85,15 @@ def read_documents(
             lines = _naming_a_wrapper(lines, tell)
         yield (_with_id(_of_json(line), key) for line in lines)
         return
-    text = utf8_source(source, reading.encoding)
+    text = utf8_source(source, reading.encoding, reading.skipped_lines)
     layout = csv_layout(text, reading._replace(key=key or ALL_FIELDS))  # a row that has the key's title is a header
-    if layout.is_header_unsure:
-        tell("the first row is read as the header; if it is a record, use --no-header or --fields NAME,NAME,...")
     if assumes_tabs and not layout.has_header and layout.width == 1:
         raise InvalidRequest("the first rows have no tab", advice="name the delimiter with --delimiter")
     delimiter = layout.delimiter
     with SpooledTemporaryFile(_MEMORY_BYTES_MAX) as spool:
         lines = read_csv(text, reading._replace(header=layout.has_header))
         names, columns = _columns_of(map(_checked_tsv_row, lines) if assumes_tabs else lines, typing, spool)
+        _check_titles(layout.unsure_titles, {*typing.texts, *(one.column for one in typing.types), *titles})
         paths = field_paths(["_id" if name == key else name for name in names], tell)
         expects_points = delimiter != ";" and not any(column.has_decimal_commas for column in columns)
         decisions = [column.decide(expects_points=expects_points, has_lists=delimiter == ",") for column in columns]
@@ -92,13 +112,33 @@ def write_documents(documents: Iterable[Document], form: Format, tell: Callable[
 
     if form is Format.tsv:
         raise InvalidRequest("documents need named fields", advice="use a csv file with a header, or --format jsonl")
+    if form is not Format.jsonl:
+        yield from _csv_lines(documents, form, tell)
+        return
     remarks = _Remarks()
-    if form is Format.jsonl:
-        yield from (extended_json(one, remarks.add).encode() + b"\n" for one in remarks.following(documents))
-    else:
-        yield from _csv_lines(remarks.following(documents), form, remarks.add, tell)
-    for text, identifier in remarks.first_ids.items():
-        tell(f"{text}; the first such document has the _id {extended_json(identifier)}")
+    yield from (extended_json(one, remarks.add).encode() + b"\n" for one in remarks.following(documents))
+    remarks.report(tell)
+
+
+@contextmanager
+def document_table(documents: Iterable[Document], tell: Callable[[str], None]) -> Iterator[Table]:
+    """Provide the documents as cells. At the end, `tell` gets what an import with their types would not restore.
+
+    There is a column for each field of any document, so all documents are read first.
+    """
+    from zkv.files.exported_columns import ExportedColumns, readable
+
+    remarks = _Remarks()
+    columns = ExportedColumns(remarks.add)
+    with SpooledTemporaryFile(_MEMORY_BYTES_MAX) as spool:
+        for document in remarks.following(documents):
+            spool.write(json.dumps(columns.cells(document)).encode() + b"\n")
+        types = columns.types()
+        rows = ([readable(row.get(name, ""), kind) for name, kind in types.items()] for row in _spooled(spool))
+        yield Table(types, rows, columns.import_options())
+    for loss in columns.losses():
+        tell(f"{loss}; --format jsonl keeps it")
+    remarks.report(tell)
 
 
 class _Remarks:
@@ -116,24 +156,22 @@ class _Remarks:
     def add(self, text: str) -> None:
         self.first_ids.setdefault(text, self._current.get("_id"))
 
+    def report(self, tell: Callable[[str], None]) -> None:
+        from zkv.files.extended_json import extended_json
 
-def _csv_lines(
-    documents: Iterable[Document], form: Format, remark: Callable[[str], None], tell: Callable[[str], None]
-) -> Iterator[bytes]:
-    """A csv file has a column for each field of any document, so all documents are read before its header."""
-    from zkv.files.exported_columns import ExportedColumns
+        for text, identifier in self.first_ids.items():
+            tell(f"{text}; the first such document has the _id {extended_json(identifier)}")
 
-    columns = ExportedColumns(remark)
-    with SpooledTemporaryFile(_MEMORY_BYTES_MAX) as spool:
-        for document in documents:
-            spool.write(json.dumps(columns.cells(document)).encode() + b"\n")
-        if not (names := list(columns.places)):
+
+def _csv_lines(documents: Iterable[Document], form: Format, tell: Callable[[str], None]) -> Iterator[bytes]:
+    is_guarded = form is Format.spreadsheet
+    with document_table(documents, tell) as (types, rows, options):
+        if not types:
             return
-        yield (BYTE_ORDER_MARK if form is Format.spreadsheet else b"") + _csv_line(names, form)
-        yield from (_csv_line([row.get(name, "") for name in names], form) for row in _spooled(spool))
-    tell(f"to restore the types, import the file with: {columns.import_options()}")
-    for loss in columns.losses():
-        tell(f"{loss}; --format jsonl keeps it")
+        yield BYTE_ORDER_MARK * is_guarded + _csv_line(list(map(guarded_text if is_guarded else escaped, types)))
+        guards = [_GUARDS.get(kind, guarded) if is_guarded else escaped for kind in types.values()]
+        yield from (_csv_line([guard(cell) for guard, cell in zip(guards, row, strict=True)]) for row in rows)
+        tell(f"to restore the types, import the file with: {options}")
 
 
 def _naming_a_wrapper(lines: Iterator[Line], tell: Callable[[str], None]) -> Iterator[Line]:
@@ -144,6 +182,13 @@ def _naming_a_wrapper(lines: Iterator[Line], tell: Callable[[str], None]) -> Ite
         yield line
     if advice:
         tell(f"the file has one object, which is read as one document; {advice}")
+
+
+def _check_titles(unsure: list[str], known: set[str]) -> None:
+    """Raise InvalidRequest if the header can be a record, unless an option or a model names one of its cells."""
+    if unsure and known.isdisjoint(map(str.strip, unsure)):
+        what = f"the first row can be a header or a record: {', '.join(unsure)}"
+        raise InvalidRequest(what, advice="use --header, or --no-header with --fields NAME,NAME,... for the columns")
 
 
 def _checked_tsv_row(line: Line) -> Line:
@@ -184,7 +229,11 @@ def _new_columns(names: list[str], typing: Typing) -> _Columns:
         if name not in names:
             advice = f"use {'--type' if name in typed else '--text'} with one of them"
             raise InvalidRequest(f"the first row has no column {name!r}: {', '.join(names)}", advice=advice)
-    return [typed.get(name) or Column(name, typing.mark, typing.nulls) for name in names if name not in typing.texts]
+    known = {name: typing.known[name] for name in names if name in typing.known and name not in typed}
+    texts = {*typing.texts, *(name for name, kind in known.items() if kind == TEXT)}
+    for name in known.keys() - texts:
+        typed[name] = TypedColumn(GivenType(name, known[name], ""), typing.mark, typing.nulls)
+    return [typed.get(name) or Column(name, typing.mark, typing.nulls) for name in names if name not in texts]
 
 
 def _of_cells(line: DocumentLine, columns: _Columns) -> DocumentLine:
@@ -222,9 +271,8 @@ def _with_id(line: DocumentLine, key: str | None) -> DocumentLine:
     return DocumentLine(number, {"_id": document.pop(key), **document})
 
 
-def _csv_line(cells: list[str], form: Format) -> bytes:
+def _csv_line(cells: list[str]) -> bytes:
     """Encode one csv line. All cells are quoted if one contains what an import could mistake for the delimiter."""
-    cells = list(map(guarded if form is Format.spreadsheet else escaped, cells))
     has_delimiter = any(cell.startswith(" ") or ";" in cell or "\t" in cell or "|" in cell for cell in cells)
     out = io.StringIO()
     csv.writer(out, quoting=csv.QUOTE_ALL if has_delimiter else csv.QUOTE_MINIMAL).writerow(cells)

@@ -23,14 +23,14 @@ _ADVICE: Final = (
 )
 
 
-def utf8_source(source: BinaryIO, encoding: str | None) -> io.BufferedReader:
+def utf8_source(source: BinaryIO, encoding: str | None, skipped_lines: int = 0) -> io.BufferedReader:
     """Return the file as a UTF-8 stream without a byte order mark. Its `peek` returns the beginning of the file.
 
     Without an encoding, the byte order mark decides. UTF-8 is passed on unchecked, because an export can have marked
     rows of any bytes; the readers call `require_utf8` for the other rows. With BINARY, all bytes are kept, also a byte
     order mark. Raises InvalidRequest if the encoding is unknown or does not fit.
     """
-    head = _head(source)
+    head = _head(source, skipped_lines + 1)
     if encoding == BINARY:
         return io.BufferedReader(_Utf8(source, head), _BUFFER_BYTES)
     name = _marked_encoding(head) if encoding is None else _checked_name(encoding)
@@ -53,13 +53,13 @@ def is_text(data: bytes) -> bool:
         return False
 
 
-def _head(source: BinaryIO) -> bytes:
-    """Read and return the first bytes of the source, until they contain a line end, reach HEAD_BYTES or end.
+def _head(source: BinaryIO, lines: int) -> bytes:
+    """Read and return the first bytes of the source, until they have so many lines, reach HEAD_BYTES or end.
 
     It does not wait for more, because the source can be a slow pipe.
     """
     head = b""
-    while len(head) < HEAD_BYTES and b"\n" not in head:
+    while len(head) < HEAD_BYTES and head.count(b"\n") < lines:
         chunk = source.read1(HEAD_BYTES - len(head))  # type: ignore[attr-defined]  # every buffered stream has it
         if not chunk:
             break

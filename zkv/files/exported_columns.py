@@ -11,7 +11,7 @@ from bson import UUID_SUBTYPE, Binary, Decimal128, Int64, ObjectId
 
 from zkv.files.csv_file import FIELD_CHARACTERS_MAX
 from zkv.files.csv_layout import has_content
-from zkv.files.extended_json import extended_json, without_repeated_names
+from zkv.files.extended_json import extended_json, parse_json, without_repeated_names
 from zkv.files.nested_fields import field_paths
 
 _TEXT: Final = "text"
@@ -56,6 +56,10 @@ class ExportedColumns:
             self._remark(f"an import rejects a cell of over {FIELD_CHARACTERS_MAX:,} characters")
         return cells
 
+    def types(self) -> dict[str, str]:
+        """Return the type of each column, as `--type` names it, or "text"."""
+        return {name: self._kind(name) for name in self.places}
+
     def import_options(self) -> str:
         """Return the options of `zkv import` for this file, as they are typed in a shell."""
         words = ["--header", "--delimiter", "comma", "--decimal", "point"]
@@ -94,6 +98,14 @@ class ExportedColumns:
         if isinstance(value, datetime):
             return value.isoformat(timespec="milliseconds") + "Z"
         return extended_json(value, self._remark)
+
+
+def readable(cell: str, kind: str) -> str:
+    """Return a cell as it is written into a column of this type. Only a column of UUIDs shows them as text."""
+    if kind != "uuid" or not cell:
+        return cell
+    value = parse_json(cell)
+    return str(value.as_uuid() if isinstance(value, Binary) else value)
 
 
 def _kinds_of(value: object) -> tuple[str, ...]:

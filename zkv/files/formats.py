@@ -37,11 +37,13 @@ FORMATS_HELP = f"""tsv: {_TSV_HELP}
 csv: two columns, no header (RFC 4180). Import also reads other delimiters and, with --key, a header with any columns.
 It takes values above 1 MiB only as `zkv export` writes them.
 
-spreadsheet: csv with a byte order mark. An apostrophe and U+2060 stand before text that could be a formula, and an
-import removes them. It has no values above 1 MiB.
+spreadsheet: csv with a byte order mark. An apostrophe and U+2060 stand before text that could become a formula, a
+number or a date, and an import removes them. It has no values above 1 MiB.
 
-jsonl: {{"key": ..., "value": ...}} on each line, or key_base64 and value_base64 for invalid UTF-8. Import also reads an
-array and, with --key, objects with any fields."""
+xlsx: an Excel workbook with one sheet. Its cells have types, so a spreadsheet shows each text unchanged.
+
+jsonl: {{"key": ..., "value": ...}} on each line, or key_base64 and value_base64 for invalid UTF-8. A row with a TTL
+also has "expires". Import also reads an array and, with --key, objects with any fields."""
 ROWS_HELP = f"""Rows are printed as {_TSV_HELP}
 
 For values with several lines, use --json or `zkv get`."""
@@ -72,7 +74,8 @@ def read_lines(source: BinaryIO, form: Format, reading: Reading = _BY_CONTENT) -
     """
     value_bytes_max = limits.VALUE_BYTES_MAX if form in CSV_FORMATS else limits.LARGE_VALUE_BYTES_MAX
     yield from map(
-        partial(_within_limits, value_bytes_max), _READERS[form](utf8_source(source, reading.encoding), reading)
+        partial(_within_limits, value_bytes_max),
+        _READERS[form](utf8_source(source, reading.encoding, reading.skipped_lines), reading),
     )
 
 

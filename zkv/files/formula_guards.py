@@ -1,4 +1,4 @@
-"""Keeps a spreadsheet from running text of a csv file as a formula, in a way that an import can undo.
+"""Keeps a spreadsheet from running a text of a csv file as a formula, or converting it, in a way that an import undoes.
 
 A guard is put before such text: an apostrophe and an invisible word joiner (U+2060). By the word joiner, an import
 tells a guard from an apostrophe in the data.
@@ -14,6 +14,27 @@ _CELL_START: Final = r"(?:\A|(?<=[;\r\n]))"
 _UNSAFE: Final = re.compile(rf'{_CELL_START}(?=\t|(?:[^\S\r\n]|")*+[=+\-@\uff1d\uff0b\uff0d\uff20]|{GUARD})')
 _GUARDS: Final = re.compile(_CELL_START + GUARD)
 _NEGATIVE_NUMBER: Final = re.compile(r"-[0-9]+(?:[.,][0-9]+)?(?:[eE][-+]?[0-9]+)?")
+DIGITS_MAX: Final = 15  # a spreadsheet keeps so many of a number
+_KEPT_NUMBER: Final = re.compile(r"(?!-0$)-?(?:0|[1-9][0-9]*)(?:\.[0-9]*[1-9])?")  # a spreadsheet shows it unchanged
+_WORDS: Final = "jan|feb|m[aä]r|apr|ma[iy]|jun|jul|aug|sep|o[ck]t|nov|de[cz]"
+# Digits with signs, a month or a currency, as in 00123, 1/2, 1E5, 3 pm or MARCH1; a boolean; an error; an apostrophe.
+_CONVERTED: Final = re.compile(
+    rf"(?=\D*\d)(?:[\W\d]|(?:(?:{_WORDS})[a-z]{{0,6}}|[etz]|[ap]m?|(?-i:[A-Z]{{3}})|kr)(?![^\W\d]))++\Z"
+    r"|\s*(?:true|false|wahr|falsch|vrai|faux|\#[\w/]+[!?]?)\s*\Z|'",
+    re.IGNORECASE,
+)
+
+
+def guarded_text(text: str) -> str:
+    """Return a cell as `guarded` does, but also with a guard if a spreadsheet would take it for a number or a date."""
+    cell = guarded(text)
+    return GUARD + cell if _CONVERTED.match(text) and not cell.startswith(GUARD) else cell
+
+
+def guarded_value(text: str) -> str:
+    """Return a cell that has no type as `guarded_text` does, unless it is a number that a spreadsheet keeps."""
+    is_kept = _KEPT_NUMBER.fullmatch(text) and sum(map(str.isdigit, text)) <= DIGITS_MAX
+    return text if is_kept else guarded_text(text)
 
 
 def guarded(text: str) -> str:

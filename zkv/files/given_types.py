@@ -164,7 +164,7 @@ def _boolean(text: str, pair: str) -> bool:
 def _uuid(text: str, form: str) -> object:
     from bson import Binary
 
-    value = _json(text, form) if text.startswith('{"') else Binary.from_uuid(UUID(text))  # an export writes JSON
+    value = _json(text, form) if text.startswith('{"') else Binary.from_uuid(UUID(text))  # as in Extended JSON
     if not isinstance(value, Binary):
         raise ValueError(text)
     return Binary.from_uuid(value.as_uuid())

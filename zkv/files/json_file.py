@@ -1,7 +1,7 @@
 """Encodes and decodes rows as JSON: an object on each line, or an array of objects.
 
-`zkv export` writes {"key": text, "value": text}, or "key_base64" and "value_base64" for invalid UTF-8. With the name of
-the key field, the objects can have any fields.
+`zkv export` writes {"key": text, "value": text}, or "key_base64" and "value_base64" for invalid UTF-8. A row with a TTL
+also has "expires", a time. With the name of the key field, the objects can have any fields.
 """
 
 import base64
@@ -10,8 +10,9 @@ import io
 import json
 import re
 from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime, timedelta
 from itertools import chain, islice
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -26,6 +27,7 @@ _DOCUMENT_CHUNKS_MAX = 128 * 1024 * 1024 // limits.PIECE_BYTES  # escapes can ma
 _BEFORE_LONG_VALUE, _AFTER_LONG_VALUE = b', "value_base64": "', b'"}'
 _LONE_RETURN = re.compile(rb"\}[ \t]*\r\s*\{")  # between two objects of one line
 _CONSTANT = re.compile(rb'(?:"(?:[^"\\]++|\\.)*+"|[^"NI]++)*+(NaN|Infinity)')  # outside strings
+_EPOCH, _MS = datetime.fromtimestamp(0, UTC), timedelta(milliseconds=1)
 
 
 class _Object(msgspec.Struct, forbid_unknown_fields=True):
@@ -33,6 +35,7 @@ class _Object(msgspec.Struct, forbid_unknown_fields=True):
     value: str | None = None
     key_base64: str | None = None
     value_base64: str | None = None
+    expires: Annotated[datetime, msgspec.Meta(tz=True)] | None = None
 
 
 _decode_object = msgspec.json.Decoder(_Object).decode
@@ -47,14 +50,19 @@ def json_field(name: str, data: bytes) -> dict[str, str]:
         return {f"{name}_base64": base64.b64encode(data).decode()}
 
 
-def write_jsonl(key: bytes, value: bytes) -> bytes:
+def _head(key: bytes, expires_ms: int | None) -> dict[str, str]:
+    expires = {} if expires_ms is None else {"expires": (_EPOCH + expires_ms * _MS).isoformat(timespec="milliseconds")}
+    return json_field("key", key) | expires
+
+
+def write_jsonl(key: bytes, value: bytes, expires_ms: int | None = None) -> bytes:
     """Encode the row as a line with a JSON object of `key` and `value`. Invalid UTF-8 is written in base64."""
-    return json.dumps(json_field("key", key) | json_field("value", value), ensure_ascii=False).encode() + b"\n"
+    return json.dumps(_head(key, expires_ms) | json_field("value", value), ensure_ascii=False).encode() + b"\n"
 
 
-def write_long_jsonl(key: bytes, parts: Iterable[bytes]) -> Iterator[bytes]:
+def write_long_jsonl(key: bytes, parts: Iterable[bytes], expires_ms: int | None = None) -> Iterator[bytes]:
     """Yield, in chunks, the JSON line of a row whose large value comes in parts. The value is always in base64."""
-    yield json.dumps(json_field("key", key), ensure_ascii=False).encode()[:-1] + _BEFORE_LONG_VALUE
+    yield json.dumps(_head(key, expires_ms), ensure_ascii=False).encode()[:-1] + _BEFORE_LONG_VALUE
     waiting = b""
     for part in parts:
         data = waiting + part
@@ -109,7 +117,8 @@ def _own_row(number: int, text: bytes) -> Line:
     """Decode an object as `zkv export` writes it. Raises ValueError."""
     row = _decode_object(text)
     key = _text_or_base64("key", row.key, row.key_base64)
-    return Line(number, key, _text_or_base64("value", row.value, row.value_base64))
+    expires_ms = None if row.expires is None else (row.expires - _EPOCH) // _MS
+    return Line(number, key, _text_or_base64("value", row.value, row.value_base64), expires_ms=expires_ms)
 
 
 def _long_row(number: int, text: bytes, rest: Iterator[bytes]) -> Line:
@@ -120,8 +129,8 @@ def _long_row(number: int, text: bytes, rest: Iterator[bytes]) -> Line:
     before, found, value = text.partition(_BEFORE_LONG_VALUE)
     if not found:
         raise ValueError("the line is too long; a large value must be the last field, as `value_base64`")
-    key = _own_row(number, before + found + _AFTER_LONG_VALUE).key
-    return long_line(number, key, _decoded_parts(chain([value], rest)))
+    head = _own_row(number, before + found + _AFTER_LONG_VALUE)
+    return long_line(number, head.key, _decoded_parts(chain([value], rest)))._replace(expires_ms=head.expires_ms)
 
 
 def _decoded_parts(chunks: Iterable[bytes]) -> Iterator[bytes]:
@@ -184,6 +193,6 @@ def _check_fields(text: bytes) -> None:
         fields = _decode_fields(text)
     except (ValueError, RecursionError):
         return
-    if not fields.keys() & set(_Object.__struct_fields__):
+    if not fields.keys() & set(_Object.__struct_fields__) - {"expires"}:
         advice = ["use --key FIELD; the other fields become a JSON object", wrapper_advice(text)]
         raise InvalidRequest(f"the objects have the fields {', '.join(fields)}", advice="; ".join(filter(None, advice)))

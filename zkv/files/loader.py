@@ -1,6 +1,7 @@
 """Writes many rows with several requests in flight."""
 
-from collections.abc import Callable, Iterable
+import time
+from collections.abc import Callable, Collection, Iterable
 
 from zkv import limits
 from zkv.client.callback_client import CallbackClient
@@ -27,6 +28,7 @@ class _Batch:
     def __init__(self) -> None:
         self.rows: dict[bytes, bytes] = {}
         self.numbers: dict[bytes, list[int]] = {}  # the lines of each key
+        self.expires_ms: dict[bytes, int] = {}  # of the rows that have a TTL
         self.lines = 0
         self.bytes = 0
 
@@ -35,6 +37,10 @@ class _Batch:
         key, old = line.key, self.rows.get(line.key)
         self.bytes += len(line.value) - len(old) if old is not None else _size(line)
         self.rows[key] = line.value
+        if line.expires_ms is not None:
+            self.expires_ms[key] = line.expires_ms
+        elif old is not None:
+            self.expires_ms.pop(key, None)
         self.numbers.setdefault(key, []).append(line.number)
         self.lines += 1
 
@@ -44,13 +50,13 @@ class Loader:
 
     Invariant: no key is in two batches in flight, so the last line with a key determines its value.
 
-    `stored` counts the acknowledged rows, and `errors` has the line and the reason of the first _ERRORS_KEPT rejected
-    rows. `failure` is set if the cluster does not answer, and `refusal` if the file as a whole cannot be read. Loading
-    stops in both cases, and after Ctrl-C.
+    `stored` counts the acknowledged rows, and `expired` those whose time has passed. `errors` has the line and the
+    reason of the first _ERRORS_KEPT rejected rows. `failure` is set if the cluster does not answer, and `refusal` if
+    the file as a whole cannot be read. Loading stops in both cases, and after Ctrl-C.
     """
 
     def __init__(self, driver: CallbackClient, table: str, is_interrupted: Callable[[], bool]) -> None:
-        self.stored = 0
+        self.stored = self.expired = 0
         self.repeated = RepeatedKeys()
         self.rejected = 0
         self.errors: list[tuple[int, str]] = []
@@ -95,6 +101,9 @@ class Loader:
         if line.fault:
             self._reject(line.number, line.fault)
             return
+        if line.expires_ms is not None and line.expires_ms <= time.time() * 1_000:
+            self.expired += 1
+            return
         if line.parts is not None or len(line.value) > limits.VALUE_BYTES_MAX:
             self._add_large(line)
             return
@@ -115,7 +124,8 @@ class Loader:
                 if self.stops():
                     raise InputStopped
             value = self._driver.run(upload.finish())
-            self._driver.run(result_of(operations.put(line.key, value, table=self._table)))
+            ttl_s = None if line.expires_ms is None else _ttl_ms(line.expires_ms) / 1_000
+            self._driver.run(result_of(operations.put(line.key, value, table=self._table, ttl_s=ttl_s)))
         except (Timeout, Unavailable) as error:
             self.failure = error
             self._reject(line.number, str(error))
@@ -154,19 +164,24 @@ class Loader:
         while self._driver.outstanding >= _OUTSTANDING and not self._is_interrupted():
             self._driver.turn()
         self._in_flight.update(batch.rows)
-        request = operations.mput(batch.rows, table=self._table)
-        self._driver.submit(request, lambda result: self._answered(batch, result))
+        expiring = {key: (batch.rows.pop(key), _ttl_ms(ms)) for key, ms in batch.expires_ms.items()}
+        if batch.rows:
+            request = operations.mput(batch.rows, table=self._table)
+            self._driver.submit(request, lambda result: self._answered(batch, batch.rows, result))
+        if expiring:
+            request = operations.mput_with_ttls(expiring, table=self._table)
+            self._driver.submit(request, lambda result: self._answered(batch, expiring, result))
         self._driver.turn(most_ms=0)
 
-    def _answered(self, batch: _Batch, result: object) -> None:
+    def _answered(self, batch: _Batch, keys: Collection[bytes], result: object) -> None:
         results: dict[bytes, object] = {}
         if isinstance(result, ZkvError):
-            results = result.results or dict.fromkeys(batch.rows, result)
+            results = result.results or dict.fromkeys(keys, result)
             if isinstance(result, Timeout | Unavailable):
                 self.failure = result
-        self._in_flight.difference_update(batch.rows)
-        for key, numbers in batch.numbers.items():
-            error = results.get(key)
+        self._in_flight.difference_update(keys)
+        for key in keys:
+            error, numbers = results.get(key), batch.numbers[key]
             if isinstance(error, ZkvError):
                 for number in numbers:
                     self._reject(number, str(error))
@@ -178,6 +193,10 @@ class Loader:
         self.rejected += 1
         if len(self.errors) < _ERRORS_KEPT:
             self.errors.append((number, reason))
+
+
+def _ttl_ms(expires_ms: int) -> int:
+    return min(max(expires_ms - int(time.time() * 1_000), 1), limits.TTL_MS_MAX)
 
 
 def _size(line: Line) -> int:

@@ -26,6 +26,7 @@ class Line(NamedTuple):
     value: bytes
     fault: str = ""
     parts: Iterator[bytes] | None = None
+    expires_ms: int | None = None  # since the epoch
 
 
 class Reading(NamedTuple):
@@ -42,6 +43,7 @@ class Reading(NamedTuple):
     key: str | None = None
     records: str | None = None
     fields: tuple[str, ...] | None = None
+    skipped_lines: int = 0  # at the beginning of a csv file
 
 
 def first_chunk(source: IO[str]) -> str:

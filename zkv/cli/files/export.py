@@ -1,9 +1,10 @@
 """`zkv export`: write the rows of a table, the documents of a collection, or the keys of Redis to a file."""
 
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from functools import partial
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import typer
 
@@ -12,18 +13,29 @@ from zkv import limits
 from zkv.cli import options as o
 from zkv.cli.file_progress import counted, progress, writing, writing_with_seeks
 from zkv.cli.files.import_documents import TenantOption, collection_of, require_documents_for
-from zkv.cli.files.import_rows import TIMEOUT_S, FileFormat, row_format
+from zkv.cli.files.import_rows import TIMEOUT_S, FileFormat, is_workbook, row_format
 from zkv.cli.render import note
+from zkv.core.client.request import READ, WITH_TTL, KeyRequest
 from zkv.core.client.scan import Scan
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.formats.queues import LEASE
+from zkv.core.shard.commands import OPERATION_BYTES
+from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.core.shard.large_values.rows import value_of
 from zkv.errors import ConditionFailed, InvalidRequest
-from zkv.files.documents import Document, write_documents
+from zkv.files.documents import Document, document_table, write_documents
 from zkv.files.formats import Format, write_long_row, write_row
 from zkv.files.formula_guards import BYTE_ORDER_MARK
+from zkv.files.json_file import write_jsonl, write_long_jsonl
 
 _BATCH = 1_000
+
+
+class _Row(NamedTuple):
+    key: bytes
+    value: StoredValue
+    expires_ms: int | None = None
 
 
 def export_rows(
@@ -44,6 +56,9 @@ def export_rows(
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = TIMEOUT_S,
     tenant: TenantOption = None,
+    without_ttls: Annotated[
+        bool, typer.Option("--without-ttls", help="Export rows with a TTL as permanent ones. Only jsonl can keep TTLs.")
+    ] = False,
 ) -> None:
     """Write the rows of a table, or the documents of a collection, to a file or stdout.
 
@@ -54,10 +69,13 @@ def export_rows(
 
     Example: zkv export --table names | sort > names.tsv
     Example (documents): zkv export people.jsonl --documents shop.people
+    Example (for a spreadsheet): zkv export people.xlsx --documents shop.people
     Example (for Redis): zkv export dump.rdb
     """
     require_documents_for(tenant, documents)
     chosen = row_format(path, form, documents)
+    if without_ttls and (chosen is None or documents is not None):
+        raise InvalidRequest("--without-ttls applies to the rows of a table", advice="leave it out")
     if chosen is None:
         if (prefix, table, documents) != (None, o.TABLE, None):
             raise InvalidRequest("an RDB file excludes --table, --prefix and --documents", advice="leave them out")
@@ -68,22 +86,27 @@ def export_rows(
     if documents is not None:
         if (prefix, table) != (None, o.TABLE):
             raise InvalidRequest("--documents excludes --table and --prefix", advice="leave them out")
-        _export_documents(path, chosen, documents, tenant, address, timeout)
+        _export_documents(path, None if is_workbook(path, form) else chosen, documents, tenant, address, timeout)
         return
     key_prefix = None if prefix is None else o.argument_bytes(prefix)
     with o.connected(address, timeout) as client:
-        rows = _rows(client, Scan(table, prefix=key_prefix, headers=True))
-        if table == apps.TABLE:
-            rows = (row for row in rows if not _must_expire(row[0]))
+        rows = _rows(client, table, key_prefix, with_ttls=not without_ttls)
         with writing(path) as target, progress("rows exported", None, None) as report:
-            target.write(BYTE_ORDER_MARK if chosen is Format.spreadsheet else b"")
-            target.writelines(_lines(client, table, chosen, counted(rows, report)))
+            rows = counted(rows if chosen is Format.jsonl else map(_permanent, rows), report)
+            if is_workbook(path, form):
+                from zkv.files.workbooks import text_cells, write_workbook
+
+                write_workbook(target, None, (text_cells(one.key, one.value) for one in rows))
+            else:
+                target.write(BYTE_ORDER_MARK if chosen is Format.spreadsheet else b"")
+                target.writelines(_lines(client, table, chosen, rows))
             target.flush()
 
 
 def _export_documents(
-    path: str, form: Format, namespace: str, tenant: str | None, address: str, timeout_s: float
+    path: str, form: Format | None, namespace: str, tenant: str | None, address: str, timeout_s: float
 ) -> None:
+    """Without a `form`, the file is a workbook."""
     name, collection = collection_of(namespace, tenant, address, timeout_s)
     notes: list[str] = []
     with o.connected(address, timeout_s) as client:
@@ -91,7 +114,13 @@ def _export_documents(
             raise InvalidRequest(f"there is no collection {namespace!r}", advice="check its name")
         with writing(path) as target, progress("documents exported", None, None) as report:
             documents = counted(_exact_documents(client, name, collection), report)
-            target.writelines(write_documents(documents, form, notes.append))
+            if form is None:
+                from zkv.files.workbooks import write_workbook
+
+                with document_table(documents, notes.append) as cells:
+                    write_workbook(target, cells.types, cells.rows)
+            else:
+                target.writelines(write_documents(documents, form, notes.append))
             target.flush()
     for text in notes:
         note(f"zkv: {text}")
@@ -136,18 +165,48 @@ def _export_rdb(path: str, address: str, timeout_s: float) -> None:
         )
 
 
-def _rows(client: zkv.Client, scan: Scan) -> Iterator[tuple[bytes, StoredValue]]:
-    """Yield the rows of a scan. The next page is requested before the caller writes the current one."""
+def _rows(client: zkv.Client, table: str, prefix: bytes | None, *, with_ttls: bool) -> Iterator[_Row]:
+    """Yield the rows of a table. The next page is requested before the caller writes the current one."""
+    scan = Scan(table, prefix=prefix, headers=True)
     pending = client.ask(request) if (request := scan.next_request()) is not None else None
     while pending is not None:
         page = pending.result()
         scan.add_page(page)
         pending = client.ask(request) if (request := scan.next_request()) is not None else None
-        yield from ((key, value) for key, _, value in page.rows)
+        rows = [_Row(key, value) for key, _, value in page.rows if table != apps.TABLE or not _is_transient(key)]
+        yield from _with_expiry(client, table, [one.key for one in rows]) if with_ttls and rows else rows
 
 
-def _must_expire(key: bytes) -> bool:
-    """Whether this is a cached result or a lease of an app. An export has no TTLs, so its import would last forever."""
+def _with_expiry(client: zkv.Client, table: str, keys: list[bytes]) -> Iterator[_Row]:
+    """A page has no TTLs, so its rows are read again. No row gets a later time than it has."""
+    asked_ms = int(time.time() * 1_000)
+    request: KeyRequest[dict[bytes, bytes | None]]
+    request = KeyRequest(
+        READ,
+        table,
+        WITH_TTL,
+        tuple(keys),
+        lambda raws, _: list(raws),
+        sum(map(len, keys)) + OPERATION_BYTES * len(keys),
+        single=False,
+    )
+    request.keeps_headers = True
+    stored = client.ask(request).result()
+    for key in keys:
+        if (raw := stored[key]) is not None:
+            row, left_ms = unpack_row_with_ttl(raw)
+            yield _Row(key, value_of(raw, row.value), None if left_ms is None else asked_ms + left_ms)
+
+
+def _permanent(row: _Row) -> _Row:
+    if row.expires_ms is not None:
+        what = f"the row {row.key.decode(errors='backslashreplace')!r} has a TTL, which this format cannot keep"
+        raise InvalidRequest(what, advice="use --format jsonl, or --without-ttls to export the rows as permanent ones")
+    return row
+
+
+def _is_transient(key: bytes) -> bool:
+    """Whether this is a cached result or a lease of an app. These are valid only in the cluster that has them."""
     kind, prefix = apps.kind_of(key), tenants.data_prefix_of(key)
     is_tenants_result = prefix != b"" and key.startswith(apps.RESULT, len(prefix))
     if kind == apps.RESULT or is_tenants_result or tenants.in_catalogue(key).startswith(upkeep.LEASE):
@@ -155,15 +214,18 @@ def _must_expire(key: bytes) -> bool:
     return kind == apps.QUEUE and key.endswith(LEASE)
 
 
-def _lines(client: zkv.Client, table: str, form: Format, rows: Iterable[tuple[bytes, StoredValue]]) -> Iterator[bytes]:
+def _lines(client: zkv.Client, table: str, form: Format, rows: Iterable[_Row]) -> Iterator[bytes]:
     write = write_row(form)
-    for key, value in rows:
+    for key, value, expires_ms in rows:
         if not isinstance(value, LargeValue):
-            yield write(key, value)
+            yield write(key, value) if expires_ms is None else write_jsonl(key, value, expires_ms)
             continue
         try:  # the row may have been deleted since its page was read
             source = client.open(key, "rb", table=table)
         except ConditionFailed:  # there is no row
             continue
         with source:
-            yield from write_long_row(form, key, iter(partial(source.read, limits.PIECE_BYTES), b""))
+            parts = iter(partial(source.read, limits.PIECE_BYTES), b"")
+            yield from (
+                write_long_row(form, key, parts) if expires_ms is None else write_long_jsonl(key, parts, expires_ms)
+            )

@@ -1,9 +1,9 @@
 """`zkv import --documents`: insert the documents of a file, and report the lines that were refused."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import islice
-from typing import Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
@@ -13,6 +13,9 @@ from zkv.cli.render import data_output, note, print_json
 from zkv.core.formats import apps, tenant_spellings, tenants
 from zkv.errors import InvalidRequest, NoSuchTable, ZkvError
 from zkv.files.documents import DocumentLine
+
+if TYPE_CHECKING:  # bson is loaded at the first use
+    from zkv.files.model_fit import ModelFit
 
 _BATCH: Final = 1_000
 _DRY_RUN_ROWS: Final = 10
@@ -33,6 +36,18 @@ def collection_of(documents: str, tenant: str | None, address: str, timeout_s: f
     found = tenant_spellings.split(documents, tenant)
     tenant_spellings.require_one_tenant(documents, exists)
     return found
+
+
+def model_fit(target: tuple[str, str], empty: Sequence[str], address: str, timeout_s: float) -> "ModelFit | None":
+    """Return what compares documents with the models of a collection, or None if the cluster knows of none."""
+    from zkv.client.documents.blocking import new_store, run
+    from zkv.documents.store.index_builds.templates import read_outlines
+    from zkv.documents.store.layout.collection import Namespace
+    from zkv.files.model_fit import ModelFit
+
+    with o.connected(address, timeout_s) as client:
+        outlines = run(client.ask, read_outlines(new_store()._state, Namespace(*target)))
+    return ModelFit(outlines, empty) if outlines else None
 
 
 def require_documents_for(tenant: str | None, documents: str | None) -> None:

@@ -1,16 +1,23 @@
 """`zkv import`: copy many rows from a file to a table or a collection."""
 
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from enum import StrEnum
 from itertools import islice
 from pathlib import Path
-from typing import Annotated, BinaryIO
+from typing import Annotated, BinaryIO, NamedTuple
 
 import typer
 
 from zkv.cli import options as o
 from zkv.cli.file_progress import counted, progress
-from zkv.cli.files.import_documents import TenantOption, collection_of, import_documents, require_documents_for
+from zkv.cli.files.import_documents import (
+    TenantOption,
+    collection_of,
+    import_documents,
+    model_fit,
+    require_documents_for,
+)
 from zkv.cli.files.import_server import import_from
 from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import data_input, data_output, note, print_json
@@ -26,15 +33,17 @@ from zkv.moving.move import Options
 
 _ERRORS_SHOWN = 100
 _DRY_RUN_ROWS = 10
+_NO_TYPES = Typing()
 TIMEOUT_S = 30.0
 
 
 class FileFormat(StrEnum):
-    """The formats of rows, and `rdb` for the databases of the Redis gateway."""
+    """The formats of rows, `xlsx` for a workbook, and `rdb` for the databases of the Redis gateway."""
 
     tsv = "tsv"
     csv = "csv"
     spreadsheet = "spreadsheet"
+    xlsx = "xlsx"
     jsonl = "jsonl"
     rdb = "rdb"
 
@@ -99,13 +108,26 @@ RecordsOption = Annotated[
     str | None,
     typer.Option(metavar="FIELD", help="Import the array in this field of a JSON object, such as `features`."),
 ]
+SkipOption = Annotated[
+    int, typer.Option(min=0, metavar="N", help="Skip so many lines above the header of a csv or xlsx file.")
+]
+RawOption = Annotated[
+    bool, typer.Option("--raw", help="With --documents: ignore the collection's model, and store what the file has.")
+]
+
+
+def is_workbook(path: str, form: FileFormat | None) -> bool:
+    """Whether `--format`, or else the file's name, means xlsx."""
+    return form is FileFormat.xlsx or (form is None and path.lower().endswith(".xlsx"))
 
 
 def row_format(path: str, form: FileFormat | None, documents: str | None) -> Format | None:
     """Return the format from `--format`, or else from the file's name. None means an RDB file.
 
-    An unknown suffix means tsv, or jsonl if `documents` names a collection.
+    An unknown suffix means tsv, or jsonl if `documents` names a collection. A workbook is read as csv.
     """
+    if is_workbook(path, form):
+        return Format.csv
     if form is None:
         return (
             None
@@ -149,6 +171,8 @@ def import_rows(
     fields: FieldsOption = None,
     types: TypeOption = None,
     tenant: TenantOption = None,
+    skip_lines: SkipOption = 0,
+    raw: RawOption = False,
 ) -> None:
     """Write the rows of a file to a table or a collection, or copy the data of another database.
 
@@ -159,7 +183,7 @@ def import_rows(
     its way. The exit code is 1 if something was refused or differs.
 
     Example: zkv import names.tsv --table names
-    Example (csv from Excel): zkv import users.csv --key email --dry-run
+    Example (from Excel): zkv import users.xlsx --key email --dry-run
     Example (documents): zkv import people.csv --documents shop.people
     Example (a tenant): zkv import contacts.csv --documents crm.contacts --tenant acme.com
     Example (MongoDB): zkv import --from mongodb://127.0.0.1:27018/shop --follow --verify
@@ -168,9 +192,10 @@ def import_rows(
     """
     require_documents_for(tenant, documents)
     names = None if fields is None else tuple(name.strip() for name in fields.split(","))
-    if names is not None and key is None and documents is None:
-        raise InvalidRequest("--fields needs --documents or --key", advice="add one of them")
-    reading = Reading(encoding=encoding, delimiter=delimiter, header=header, key=key, records=records, fields=names)
+    if documents is None and (raw or (names is not None and key is None)):
+        needs = "--raw needs --documents" if raw else "--fields needs --documents or --key"
+        raise InvalidRequest(needs, advice="add it" if raw else "add one of them")
+    reading = Reading(encoding, delimiter, header, key, records, names, skip_lines)
     typing = Typing(decimal, tuple(text or ()), tuple(null or ()), given_types(types or (), text or ()))
     if typing != Typing() and (documents is None or row_format(path, form, documents) in (None, Format.jsonl)):
         what = "--type, --null, --decimal and --text apply to csv files with --documents"
@@ -189,24 +214,77 @@ def import_rows(
     if moving != Options(is_dry_run=dry_run):
         raise InvalidRequest("--follow, --verify, --replace and --skip-unsupported need --from", advice="add it")
     _check_options(Format.csv if documents is not None and rows is Format.tsv else rows, reading)
+    file = _File(path, rows, is_workbook(path, form), reading)
     if documents is None:
-        _import_file(path, rows, reading, table, address, timeout, as_json=as_json, dry_run=dry_run)
+        _import_file(file, table, address, timeout, as_json=as_json, dry_run=dry_run)
         return
     if table != o.TABLE:
         raise InvalidRequest("--table and --documents exclude each other", advice="give one of them")
     collection = collection_of(documents, tenant, address, timeout)
-    with (
-        _reading(path) as source,
-        read_documents(source, rows, reading, typing, note) as lines,
-        progress("documents imported", source, _size(path) if rows is Format.jsonl else None) as report,
-    ):
-        import_documents(counted(lines, report), collection, address, timeout, as_json=as_json, dry_run=dry_run)
+    _import_collection(file, typing, collection, address, timeout, as_json=as_json, dry_run=dry_run, is_raw=raw)
+
+
+class _File(NamedTuple):
+    """The input, and the options that say how to read it."""
+
+    path: str
+    form: Format
+    is_workbook: bool
+    reading: Reading
+
+    @contextmanager
+    def opened(self, typing: Typing = _NO_TYPES) -> Iterator[tuple[BinaryIO, Reading, Typing]]:
+        """Provide the bytes in the format `form`, with all that is known of their layout and types."""
+        with nullcontext(data_input()) if self.path == "-" else Path(self.path).open("rb") as source:
+            if not self.is_workbook:
+                yield source, self.reading, typing
+                return
+            from zkv.files.workbooks import read_workbook
+
+            if (self.reading.delimiter, self.reading.encoding) != (None, None):
+                raise InvalidRequest("an xlsx file excludes --delimiter and --encoding", advice="leave them out")
+            with read_workbook(source, self.reading, typing) as sheet:
+                yield sheet
+
+    @property
+    def size(self) -> int | None:
+        """The number of bytes that `opened` provides, if it is known."""
+        is_known = self.path != "-" and not self.is_workbook and Path(self.path).is_file()
+        return Path(self.path).stat().st_size if is_known else None
+
+
+def _import_collection(
+    file: _File,
+    typing: Typing,
+    collection: tuple[str, str],
+    address: str,
+    timeout: float,
+    *,
+    as_json: bool,
+    dry_run: bool,
+    is_raw: bool,
+) -> None:
+    is_json = file.form is Format.jsonl
+    if dry_run and not is_raw:
+        note("zkv: a dry run does not ask the cluster, so it shows the documents without the types of a model")
+    empty = () if is_json else ("", *typing.nulls)
+    fit = None if is_raw or dry_run else model_fit(collection, empty, address, timeout)
+    known = {} if fit is None else fit.column_types(file.reading.key)
+    try:
+        with (
+            file.opened(typing._replace(known=known)) as (source, reading, types),
+            read_documents(source, file.form, reading, types, note, known) as lines,
+            progress("documents imported", source, file.size if is_json else None) as report,
+        ):
+            fitted = counted(lines if fit is None else map(fit.fitted, lines), report)
+            import_documents(fitted, collection, address, timeout, as_json=as_json, dry_run=dry_run)
+    finally:
+        if fit is not None and fit.advice:
+            note(f"zkv: {fit.advice}")
 
 
 def _import_file(
-    path: str,
-    form: Format,
-    reading: Reading,
+    file: _File,
     table: str,
     address: str,
     timeout: float,
@@ -215,14 +293,14 @@ def _import_file(
     dry_run: bool,
 ) -> None:
     if dry_run:
-        _show_first_rows(path, form, reading, as_json=as_json)
+        _show_first_rows(file, as_json=as_json)
         return
-    with _reading(path) as source, CallbackClient(address, timeout_s=timeout) as driver:
+    with file.opened() as (source, reading, _), CallbackClient(address, timeout_s=timeout) as driver:
         driver.ready()
         interruption = InterruptFlag()
         loader = Loader(driver, table, lambda: interruption.is_set)
-        with interruption, progress("rows imported", source, _size(path)) as report:
-            lines = read_lines(polled(source, driver, loader.send, loader.stops), form, reading)
+        with interruption, progress("rows imported", source, file.size) as report:
+            lines = read_lines(polled(source, driver, loader.send, loader.stops), file.form, reading)
             loader.load(counted(lines, report))
             if interruption.is_set:
                 note("zkv: waiting for the requests in flight; press Ctrl-C again to stop immediately")
@@ -242,20 +320,22 @@ def _check_options(form: Format, reading: Reading) -> None:
     """Raises InvalidRequest if an option does not apply to the format."""
     if form not in CSV_FORMATS and (reading.delimiter, reading.header, reading.fields) != (None, None, None):
         raise InvalidRequest("--fields, --delimiter and --header apply to csv files", advice="add --format csv")
+    if form not in CSV_FORMATS and reading.skipped_lines:
+        raise InvalidRequest("--skip-lines applies to csv files", advice="add --format csv")
     if form is not Format.jsonl and reading.records is not None:
         raise InvalidRequest("--records applies to JSON files", advice="add --format jsonl")
     if form is Format.tsv and reading.key is not None:
         raise InvalidRequest("--key applies to csv and jsonl files", advice="add --format csv or --format jsonl")
 
 
-def _show_first_rows(path: str, form: Format, reading: Reading, *, as_json: bool) -> None:
+def _show_first_rows(file: _File, *, as_json: bool) -> None:
     """Print the first rows of a file for a dry run, in the form of `zkv scan`.
 
     A very large value is shown as a placeholder. Invalid lines among the rows go to stderr, and make the exit code 1.
     """
     write = write_row(Format.jsonl) if as_json else write_tsv
-    with _reading(path) as source:
-        lines = list(islice(read_lines(source, form, reading), _DRY_RUN_ROWS))
+    with file.opened() as (source, reading, _):
+        lines = list(islice(read_lines(source, file.form, reading), _DRY_RUN_ROWS))
     output = data_output()
     output.writelines(write(line.key, line.value) for line in lines if not line.fault)
     output.flush()
@@ -277,6 +357,8 @@ def _report(loader: Loader, *, as_json: bool) -> None:
     errors, repeated = sorted(loader.errors), loader.repeated
     if repeated.failure:
         note(f"zkv: not all repeated keys were counted, because a temporary file failed: {repeated.failure}")
+    if loader.expired:
+        note(f"zkv: {loader.expired:,} rows have expired since their export, and are left out")
     if as_json:
         lines = [{"line": number, "why": reason} for number, reason in errors]
         print_json({"rows": loader.stored, "refused": loader.rejected, "lines": lines, "repeated": repeated.count})
@@ -293,11 +375,3 @@ def _report(loader: Loader, *, as_json: bool) -> None:
             note(f"line {number}: {reason}")
         if loader.rejected > _ERRORS_SHOWN:
             note(f"{loader.rejected - _ERRORS_SHOWN:,} more errors (use --json to list them)")
-
-
-def _reading(path: str) -> AbstractContextManager[BinaryIO]:
-    return nullcontext(data_input()) if path == "-" else Path(path).open("rb")
-
-
-def _size(path: str) -> int | None:
-    return None if path == "-" or not Path(path).is_file() else Path(path).stat().st_size

@@ -19,18 +19,20 @@ from zkv.lab.sim.testbed import Testbed
 
 
 class CalmCluster:
-    def __init__(self) -> None:
-        self.world = world = World(1)
+    def __init__(self, seed: int = 1, gateways: int = 2) -> None:
+        self.world = world = World(seed)
         swarm = replace(draw(world.rng, ()), kinds=(), weather=CALM, disk=DiskSpeed(), drift=0, timing=Timing())
         testbed = Testbed(world, swarm, nodes=3, coordinators=1)
         self.cluster = testbed.cluster
         self.cluster.start()
         assert world.run(30 * SECOND, testbed.all_led)
-        self.processes = GatewayProcesses(world, Report(1), testbed.new_program, 2, ["mongo"])
+        self.processes = GatewayProcesses(world, Report(1), testbed.new_program, gateways, ["mongo"])
         self.processes.wait_until_serving()
         self.client = self.processes.driver.client
         self.complete = self.processes.complete
-        self.sessions = [self.complete(self.processes.driver.mongo(number, is_hasty=False)) for number in (0, 1)]
+        self.sessions = [
+            self.complete(self.processes.driver.mongo(number, is_hasty=False)) for number in range(gateways)
+        ]
 
     def pass_s(self, seconds: float) -> None:
         self.world.run(self.world.now_us + int(seconds * SECOND))

@@ -34,6 +34,7 @@ from zkv.core.protocol.owners import OWNER_LEASE_MS, OwnerAnswer
 from zkv.core.shard import atomic_batch as atomic
 from zkv.core.shard.blocks import pack_block
 from zkv.core.shard.changefeed.messages import ReadChanges
+from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges, ReadTimedChanges, Wanted
 from zkv.core.shard.commands import Delete, Increment, Put, Reason
 from zkv.core.shard.grants.messages import CachedRead
 from zkv.core.shard.grants.reservations import EndReservation, Reserve
@@ -180,6 +181,25 @@ def test_the_backup_of_a_tenant_may_share_its_pin_but_not_read_all_of_it(nodes: 
     assert nodes.permits(views.ReadPinned(*HEAD, 8, node, (OWN + b"/d1",)))
     assert not nodes.permits(views.ReadPinned(*HEAD, 8, node, (FOREIGN + b"/d1",)))
     assert not nodes.permits(spares.PageAfter(*HEAD, 8, node, shared.state, b""))
+
+
+@pytest.mark.parametrize(
+    ("prefixes", "position", "is_permitted"),
+    [
+        ((OWN,), bytes(8), True),
+        ((apps.app_prefix("shop"), OWN), bytes(8), True),
+        ((OWN, apps.app_prefix(TWIN)), bytes(8), False),
+        ((apps.digits_of("shop"),), bytes(8), False),
+        ((b"catalogue/",), b"", False),
+    ],
+)
+def test_timed_changes_need_the_right_on_each_prefix(
+    nodes: AppNodes, prefixes: tuple[bytes, ...], position: bytes, *, is_permitted: bool
+) -> None:
+    fields = (position, 1_000, 0, 0)
+    refresh = ReadSelectedChanges(*HEAD, b"", b"", b"", *fields, Wanted(prefixes, b"", is_one_of_several=False))
+    for group in (refresh, ReadTimedChanges(*HEAD, b"", b"", prefixes[-1], *fields)):
+        assert (getattr(nodes.reply_to(group), "reason", None) is not Reason.ACCESS_DENIED) == is_permitted
 
 
 def test_a_new_collection_is_usable_at_once(nodes: AppNodes) -> None:

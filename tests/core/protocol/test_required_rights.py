@@ -31,7 +31,7 @@ from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.protocol.tenants import MayCreateTenants, TenantUseRequest
 from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutPiece
 from zkv.core.shard.changefeed.messages import BeginChanges, ReadChanges
-from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
+from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges, ReadTimedChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease, RenewWithHits
@@ -197,6 +197,7 @@ GROUP_REQUESTS += [
     (ReadKeys(*GROUP, False, (b"k",)), READERS),
     (BeginChanges(*GROUP, b"", b"", b"", b"", 1), READERS),
     (ReadTimedChanges(*GROUP, b"", b"", b"", b"", 1, 0, 0), READERS),
+    (ReadSelectedChanges(*GROUP, b"", b"", b"", b"", 1, 0, 0, None), READERS),
     (ReadCauses(*GROUP, b"", b"", b"", b"", 1), READERS),
     (ReadPiece(*GROUP, False, (b"k",), 1, 0), READERS),
     (CachedRead(*GROUP, False, (b"k",), ID, 1), READERS),

@@ -52,6 +52,15 @@ PLAIN_POLICY_REQUESTS: Final = Feature(10, "the rate limits in the answer to a p
 # Clients before it cut no key group unless `SpreadAnswer.is_on` is true. Call that field unused, and keep its position.
 CUTS_UNASKED: Final = Feature(10, "the cut of a key group without the coordinator's permission")
 
+# Nodes before it keep the changes of tenants' collections among those of app rows, and know neither
+# ReadSelectedChanges nor SetGroupOptions.
+COLLECTION_HISTORY: Final = Feature(10, "watching the collections of tenants, and reports")
+
+
+def older_node(feature: Feature) -> str:
+    """Return why a request is not served while the cluster has a process with a protocol before `feature.since`."""
+    return f"{feature.text} need protocol {feature.since} everywhere: upgrade all coordinators and nodes first"
+
 
 def older_coordinator(feature: Feature) -> str:
     """Return why a client does not send a command to a coordinator with a protocol before `feature.since`."""

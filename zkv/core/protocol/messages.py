@@ -393,6 +393,7 @@ class HeartbeatAck(Report, tag=64, frozen=True, gc=False):
     known: bool
     wall_ms: int = 0  # the cluster's time of day; 0: it is not known, or a process does not know commit times
     time: Time = 0  # the highest that a node has reported
+    protocol: int = 0  # that all nodes and coordinators have reached; 0: it is not known
 
 
 class CreateReplica(Message, tag=65, frozen=True, gc=False):

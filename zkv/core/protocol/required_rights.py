@@ -32,7 +32,7 @@ from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.protocol.tenants import MayCreateTenants, TenantUseRequest
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import BeginChanges, ReadChanges
-from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
+from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges, ReadTimedChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.grants.messages import CachedRead, ReleaseGrants, RenewLease, RenewWithHits
@@ -187,6 +187,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     large.ReadHeaderChanges: Right.READ,
     large.ReadCauses: Right.READ,
     ReadTimedChanges: Right.READ,
+    ReadSelectedChanges: Right.READ,
     large.SnapshotHeaders: Right.READ,
     large.ReadPiece: Right.READ,
     CachedRead: Right.READ,

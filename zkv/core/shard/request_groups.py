@@ -7,7 +7,12 @@ from collections.abc import Iterable
 
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, PutBlock, batch_overhead_bytes
 from zkv.core.shard.changefeed.messages import BeginChanges, CausedChanges, Changes, ChangesBegun, ReadChanges
-from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges, TimedChanges
+from zkv.core.shard.changefeed.timed_messages import (
+    ReadSelectedChanges,
+    ReadTimedChanges,
+    SelectedChanges,
+    TimedChanges,
+)
 from zkv.core.shard.commands import (
     GROUP_BYTES,
     OPERATION_BYTES,
@@ -59,14 +64,14 @@ from zkv.core.shard.waiting.messages import Changed, WaitForChange, WaitInLine
 WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
 _Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage | ScanJobs | StampedScan
 _Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead | StampedRead
-_OfChanges = ReadChanges | BeginChanges | ReadTimedChanges
+_OfChanges = ReadChanges | BeginChanges | ReadTimedChanges | ReadSelectedChanges
 ReadingGroup = _Reads | _Scans | WaitForChange | WaitInLine | _OfChanges | HeaderReads
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites | PinChanges | PinChangesAndClock  # for the leader of the shard
 _OfPins = PinnedGroup | SnapshotHeaders | SpareGroup
 ReservationGroup = Reserve | StampedReserve | EndReservation | RenewReservation | CompareAgeClock
 _OfCaches = RenewLease | RenewWithHits | ReleaseGrants
 Group = LeaderGroup | _OfPins | _OfCaches | ReservationGroup
-_Changes = Changes | ChangesBegun | CausedChanges | TimedChanges
+_Changes = Changes | ChangesBegun | CausedChanges | TimedChanges | SelectedChanges
 _OfGrants = Granted | Renewed | WantsHits | Invalidate | Reserved | AgeClock
 PinReply = SnapshotReply | StatePinned | Digest
 _Stamped = StampedValues | StampedPage | StampedReserved

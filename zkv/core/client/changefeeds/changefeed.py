@@ -11,7 +11,9 @@ from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes, plain_bytes
 from zkv.core.client.request import LINEARIZABLE, WATCH, AtomicRequest, ReplyInfo, Request
 from zkv.core.client.scan import ScanWindow, bounds
+from zkv.core.formats import apps
 from zkv.core.shard.changefeed.records import position_after
+from zkv.core.shard.changefeed.timed_messages import Wanted
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue, size_of
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import partition_key
@@ -102,6 +104,12 @@ class ChangeWindow(NamedTuple):
     wants_times: bool = False  # see ReadTimedChanges, also for the next fields
     since: int = 0
     until: int = 0
+    wanted: Wanted | None = None  # see ReadSelectedChanges
+
+    @property
+    def needs_tenants(self) -> bool:
+        """Whether the request is a ReadSelectedChanges."""
+        return self.wants_times and (self.wanted is not None or self.prefix.startswith(b".", apps.DIGITS))
 
 
 class ChangePage(NamedTuple):
@@ -118,6 +126,8 @@ class ChangePage(NamedTuple):
     resolved: int = 0
     kept_after: int = 0
     begun_in: ShardVersion | None = None  # if the reply is ChangesBegun
+    start: bytes = b""  # of the shard, in a page with times
+    has_more: bool = False  # see SelectedChanges
 
 
 @dataclass(slots=True, eq=False)

@@ -20,7 +20,7 @@ from zkv.core.client.request import InnerToken
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.state import ClientState
 from zkv.core.shard.changefeed.messages import CausedChanges, Changes, ChangesBegun
-from zkv.core.shard.changefeed.timed_messages import TimedChanges
+from zkv.core.shard.changefeed.timed_messages import SelectedChanges, TimedChanges
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import TableInfo
 from zkv.errors import InvalidRequest, Timeout, ZkvError
@@ -56,6 +56,7 @@ class ChangefeedPolls:
         self._routing = state.routing
         self._results = state.results
         self._requests: dict[Changefeed, ChangesRequest] = {}
+        self._due_ms = NEVER  # no request has an earlier deadline
 
     def submit(self, request: ChangesRequest, now_ms: int) -> None:
         """Start to wait for a feed's changes. If the feed has an open request, end this one with InvalidRequest."""
@@ -64,13 +65,14 @@ class ChangefeedPolls:
             self._results.complete(request.token, InvalidRequest("another request of this changefeed is in progress"))
             return
         self._requests[feed] = request
+        self._due_ms = min(self._due_ms, request.deadline_ms)
         if request.is_start and feed.is_awaited and not any(one.position or one.is_asked for one in feed.ranges):
             feed.rounds = StartRounds(now_ms)
         self._advance(feed, now_ms)
 
     def next_ms(self) -> int:
         """When `advance` is due, if no reply arrives before."""
-        return min([request.deadline_ms for request in self._requests.values()], default=NEVER)
+        return self._due_ms if self._requests else NEVER
 
     def advance(self, now_ms: int) -> None:
         """Pass the shards' replies to their feeds, poll again, and end the requests that are ready or late."""
@@ -85,9 +87,10 @@ class ChangefeedPolls:
                 self._ended(token.feed, token.range, result)
         for feed in dict.fromkeys(token.feed for token, _ in polls if isinstance(token, Poll)):
             self._advance(feed, now_ms)
-        for feed, request in list(self._requests.items()):
-            if request.deadline_ms <= now_ms:
-                self._complete(feed, self._late(request))
+        if self._due_ms <= now_ms:
+            for request in [request for request in self._requests.values() if request.deadline_ms <= now_ms]:
+                self._complete(request.feed, self._late(request))
+            self._due_ms = min([request.deadline_ms for request in self._requests.values()], default=NEVER)
 
     def _ended(self, feed: Changefeed, key_range: FeedRange, result: object) -> None:
         if isinstance(result, ChangePage):
@@ -200,7 +203,8 @@ def change_page(window: ChangeWindow, reply: Changes, info: ShardDescriptor, tab
         end = window.end
     if isinstance(reply, TimedChanges):
         times = (reply.times, reply.resolved, reply.kept_after)
-        return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner, b"", True, *times)
+        more = (None, info.start, isinstance(reply, SelectedChanges) and reply.has_more)
+        return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner, b"", True, *times, *more)
     causes = reply.causes if isinstance(reply, CausedChanges) else b""
     begun_in = (info.shard, info.range_version) if isinstance(reply, ChangesBegun) else None
     return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner, causes, begun_in=begun_in)

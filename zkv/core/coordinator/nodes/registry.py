@@ -217,7 +217,8 @@ class NodeRegistry:
         time.follow(alive.time, now_ms)
         if time.is_due(now_ms):
             time.decide(reading_in(self.read_clock()), self._state.map.nodes, now_ms)
-        return HeartbeatAck(alive.number, known=True, wall_ms=time.wall_ms(now_ms), time=time.highest)
+        wall_ms, protocol = time.wall_ms(now_ms), self._state.protocol
+        return HeartbeatAck(alive.number, known=True, wall_ms=wall_ms, time=time.highest, protocol=protocol)
 
     def apply_to(self, changeset: Changeset) -> None:
         """Write the pending registrations into the changeset, and mark each node as up or down."""

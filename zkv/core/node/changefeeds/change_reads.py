@@ -1,23 +1,37 @@
 """Serves changefeeds: returns the changes that a shard has kept, or waits for the next one."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
+from zkv.core.formats import apps
+from zkv.core.formats.documents import is_of_collection
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node import refusals
 from zkv.core.node.changefeeds.document_changes import has_documents, with_document_headers
 from zkv.core.node.changefeeds.history_cleaner import HistoryCleaner
+from zkv.core.node.changefeeds.history_indexes import HistoryIndexes
 from zkv.core.node.changefeeds.history_options import HistoryOptions
 from zkv.core.node.changefeeds.retention import RetentionKeeper
 from zkv.core.node.changefeeds.start_pauses import StartPauses
-from zkv.core.node.changefeeds.timed_page import covered_range, read_timed_changes, seek, wanted_range
+from zkv.core.node.changefeeds.timed_page import (
+    covered_range,
+    needs_tenants,
+    read_timed_changes,
+    seek,
+    selection_of,
+    wanted_by,
+    wanted_range,
+    writers_of,
+)
+from zkv.core.node.changefeeds.waiting_reads import ShardState, WaitingRead, WaitingReads
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.times.leader_times import LeaderTimes
+from zkv.core.protocol.features import COLLECTION_HISTORY, older_node
 from zkv.core.raft.replica import Role
 from zkv.core.shard.changefeed.messages import BeginChanges, Changes, ChangesBegun, ReadChanges
 from zkv.core.shard.changefeed.page import common_range, read_changes, wants_apps
-from zkv.core.shard.changefeed.records import has_all, position_of
+from zkv.core.shard.changefeed.records import position_of, version_at
+from zkv.core.shard.changefeed.selection import Selection
 from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.large_values.messages import LargeValue
@@ -34,23 +48,9 @@ _CHECK_MS: Final = 250  # how often deadlines are looked for
 _MARK_MS: Final = 1_000  # how often shards without their first mark are looked for
 _COMMITS_MS: Final = 200  # how often shards with unchecked commits are looked for
 _AHEAD_MS: Final = 1_000  # after a request for a resolved time, ticks prepare the shard for the next one for this long
+_REFRESH_AHEAD_MS: Final = 30_000  # the same after a refresh of several shards
 
 Hosted = LocalReplica[ShardStateMachine]
-ShardState = tuple[int, bool]  # it differs after each entry, and after a change of leader
-
-
-@dataclass(slots=True)
-class WaitingRead:
-    """A changefeed read that has no changes to return so far. The changes before `position` did not match it.
-
-    A request without a position begins where the shard was when it arrived, also if the shard first has to begin to
-    keep changes. So it includes all writes that were sent after it.
-    """
-
-    route: ReplyRoute
-    group: ReadChanges
-    deadline_ms: int
-    position: bytes
 
 
 class ChangeReads:
@@ -75,34 +75,38 @@ class ChangeReads:
         self.pauses = StartPauses()
         self._retention = RetentionKeeper(host, self.options)
         self._cleaner = HistoryCleaner(host)
-        self.waiting: dict[ShardId, list[WaitingRead]] = {}
-        self._seen: dict[ShardId, ShardState] = {}  # when the waiting reads were last looked at
+        self._indexes = HistoryIndexes(host)
+        self.waiting: dict[ShardId, WaitingReads] = {}
         self._check_at_ms = 0
-        self._ahead_until_ms: dict[ShardId, int] = {}
+        self.ahead_until_ms: dict[ShardId, int] = {}
 
     def next_ms(self) -> int:
         """When `run` must be called next, if no message arrives before."""
-        if not self.waiting:
+        if not self.waiting and not self.ahead_until_ms:
             return self._retention.next_ms()
         return self._host.now_ms if self.has_news() else min(self._check_at_ms, self._retention.next_ms())
 
     def has_news(self, changed: ShardId | None = None) -> bool:
-        """Whether a shard for which a read waits has changed since the last `run`.
+        """Whether a waiting read may have got changes since the last `run`.
 
         If `changed` is given, the caller knows that no other shard has changed.
         """
         if changed is not None and changed not in self.waiting:
             return False
-        return any(self._seen.get(shard) != self._state(shard) for shard in self.waiting)
+        return any(self._has_news(shard, reads) for shard, reads in self.waiting.items())
 
     def holders_at_start(self, machine: ShardStateMachine, group: ReadChanges) -> set[TransactionId]:
         """The transactions whose outcome a new changefeed must wait for, before `accept` gets it (rule 32).
 
         A feed must not show a part of a transaction that was acknowledged before it was opened. Outside the table
         `documents`, only BeginChanges waits: the sender of a ReadChanges may write before its feed has begun, and a
-        later start would miss that write.
+        later start would miss that write. A refresh waits in the same way, because it must have all committed writes.
         """
-        if group.position or not machine.transactions.prepared:
+        if not machine.transactions.prepared:
+            return set()
+        if isinstance(group, ReadTimedChanges) and wanted_by(group) is not None:
+            return set() if group.until else writers_of(machine, selection_of(machine, group))
+        if group.position:
             return set()
         if not isinstance(group, BeginChanges) and not has_documents(self._follower, machine):
             return set()
@@ -126,8 +130,9 @@ class ChangeReads:
             return
         read = WaitingRead(route, group, self._host.now_ms + group.budget_ms, position)
         if not self._serve(hosted, machine, read):
-            self.waiting.setdefault(group.shard, []).append(read)
-            self._seen.setdefault(group.shard, self._state(group.shard))
+            if group.shard not in self.waiting:
+                self.waiting[group.shard] = WaitingReads(self._state(group.shard))
+            self.waiting[group.shard].add(read, machine.history.index, machine.counter)
 
     def keep(self, hosted: Hosted, machine: ShardStateMachine, keep_ms: int) -> bool:
         """Let a led shard keep its changes for this long, as a changefeed does. Returns whether it does so already."""
@@ -139,22 +144,21 @@ class ChangeReads:
         if is_check:
             self._check_at_ms = (self._host.now_ms // _CHECK_MS + 1) * _CHECK_MS  # together with the heartbeats
             self._keep_horizons_ahead()
-        for shard in list(self.waiting):
-            state = self._state(shard)
-            if self._seen.get(shard) != state:
-                self._seen[shard] = state
-                self._serve_waiting(shard, is_changed=True)
-            elif is_check:
-                self._serve_waiting(shard, is_changed=False)
+        for shard, reads in list(self.waiting.items()):
+            is_changed = self._has_news(shard, reads)
+            if is_changed or is_check:
+                self._serve_waiting(shard, reads, is_changed=is_changed, is_check=is_check)
 
     def take_all(self) -> list[tuple[ReplyRoute, ReadChanges]]:
         """Remove all reads that wait."""
         waiting, self.waiting = self.waiting, {}
-        self._seen.clear()
-        return [(read.route, read.group) for reads in waiting.values() for read in reads]
+        for reads in waiting.values():
+            reads.wake_all()
+        return [(read.route, read.group) for reads in waiting.values() for read in reads.active]
 
     def run_periodic_work(self) -> None:
         """Drop the changes that no changefeed needs any more. Add the first marks after an upgrade or a merge."""
+        self._indexes.run()
         self._retention.run()
         self._cleaner.run()
         if self._host.now_ms >= self._commits_at_ms:
@@ -174,75 +178,125 @@ class ChangeReads:
 
     def _keep_horizons_ahead(self) -> None:
         """Log ticks between the events of a stream over several shards, so that no event waits for one."""
-        for shard, until_ms in list(self._ahead_until_ms.items()):
+        for shard, until_ms in list(self.ahead_until_ms.items()):
             hosted = self._host.hosted.get(shard)
             if hosted is None or hosted.machine is None or until_ms <= self._host.now_ms:
-                del self._ahead_until_ms[shard]
+                del self.ahead_until_ms[shard]
             else:
                 self._times.tick_ahead(hosted, hosted.machine)
 
-    def _serve_waiting(self, shard: ShardId, *, is_changed: bool) -> None:
+    def _has_news(self, shard: ShardId, reads: WaitingReads) -> bool:
+        """Wake the idle reads that the last entries concern. Return whether an active read must be looked at."""
+        state = self._state(shard)
+        if state == reads.state:
+            return False
+        machine = self._serving(shard)
+        if machine is None or machine.merging.state.frozen is not None:
+            reads.wake_all()
+        else:
+            reads.wake(machine.history.index, machine.descriptor.range_version, machine.counter)
+        if not reads.active:
+            reads.state = state
+        return bool(reads.active)
+
+    def _serving(self, shard: ShardId) -> ShardStateMachine | None:
         hosted = self._host.hosted.get(shard)
-        machine = hosted.machine if hosted is not None and hosted.replica.role is Role.LEADER else None
-        reads, left = self.waiting.pop(shard), []
-        for read in reads:
-            if hosted is None or machine is None or hosted.installing:
-                detail = "the shard has a new leader"
-                self._reply(read.route, Rejected(read.group.id, Reason.UNAVAILABLE, EFFECT_NONE, detail))
+        is_serving = hosted is not None and hosted.replica.role is Role.LEADER and not hosted.installing
+        return hosted.machine if hosted is not None and is_serving else None
+
+    def _serve_waiting(self, shard: ShardId, reads: WaitingReads, *, is_changed: bool, is_check: bool) -> None:
+        hosted, machine = self._host.hosted.get(shard), self._serving(shard)
+        if hosted is None or machine is None:
+            reads.wake_all()
+        elif is_check:
+            reads.wake_late(self._host.now_ms)
+            for keep_ms in reads.keeps_ms:
+                self._retention.demand(hosted, machine, keep_ms)
+        active, reads.active, reads.state = reads.active, [], self._state(shard)
+        for read in active:
+            if hosted is None or machine is None:
+                self._reply(read.route, _unavailable(read.group, "the shard has a new leader"))
             elif rejection := refusals.reject_reason(read.group, hosted, machine):
                 self._reply(read.route, rejection)
             elif not is_changed and read.deadline_ms > self._host.now_ms and not _may_need_tick(read.group):
                 self._retention.demand(hosted, machine, read.group.keep_ms)
-                left.append(read)
+                reads.active.append(read)
             elif not self._serve(hosted, machine, read):
-                left.append(read)
-        if left:
-            self.waiting[shard] = left
-        else:
-            self._seen.pop(shard, None)
+                reads.add(read, machine.history.index, machine.counter)
+        if reads.is_empty:
+            del self.waiting[shard]
 
     def _serve(self, hosted: Hosted, machine: ShardStateMachine, read: WaitingRead) -> bool:
         """Reply to the read unless it must wait for changes or for their retention. Return whether there was a reply.
 
         After its deadline, a read does not wait.
         """
-        group = read.group
+        group, read.is_idle = read.group, False
         is_late = read.deadline_ms <= self._host.now_ms
         timed = group if isinstance(group, ReadTimedChanges) and self._times.is_timed(machine) else None
         if timed is not None and timed.since and not machine.history.keep_ms:
             self._reply(read.route, _history_gone(group, "the shard has kept no changes"))
             return True
+        with_tenants = isinstance(group, ReadTimedChanges) and needs_tenants(group)
+        if with_tenants and (timed is None or not (machine.history.tenant_parts or self.options.knows_groups)):
+            detail = older_node(COLLECTION_HISTORY) if timed is not None else "the shard has no commit times"
+            self._reply(read.route, _unavailable(group, detail))
+            return True
+        is_selective = wanted_by(group) is not None or (bool(group.prefix) and timed is not None)
+        if is_selective or (is_of_collection(group.prefix) and has_documents(self._follower, machine)):
+            is_selective = True
+            self._use_index(machine, read)
         is_kept = self._retention.demand(hosted, machine, group.keep_ms)
+        if is_kept and with_tenants and not machine.history.tenant_parts:
+            self._retention.demand_options(hosted, machine)
+            is_kept = False
         if not is_kept or (timed is not None and not self._times.demand_marks(hosted, machine)):
             if is_late:
                 detail = "the shard could not begin to keep its changes in time"
                 self._reply(read.route, Rejected(group.id, Reason.TIMEOUT, EFFECT_NONE, detail))
             return is_late
         if timed is None:
-            return self._serve_untimed(machine, read, is_late=is_late)
+            return self._serve_untimed(machine, read, is_late=is_late, is_selective=is_selective)
         reply = self._timed_reply(hosted, machine, timed, read, is_late=is_late)
         if reply is not None:
             self._reply(read.route, reply)
         return reply is not None
 
+    def _use_index(self, machine: ShardStateMachine, read: WaitingRead) -> None:
+        """Let the shard have an index. A read that it cannot serve yet extends it, which costs as much as its page."""
+        index = self._indexes.demand(machine)
+        if index.after >= version_at(read.position) and not machine.history.is_indexed:
+            self._indexes.extend(machine)
+
     def _timed_reply(
         self, hosted: Hosted, machine: ShardStateMachine, group: ReadTimedChanges, read: WaitingRead, *, is_late: bool
     ) -> Changes | Rejected | None:
         """Return the reply of a shard with commit times, or None if the read must wait."""
+        wanted, history = wanted_by(group), machine.history
+        if wanted is not None and wanted.is_one_of_several:
+            self._keep_ahead(hosted.shard, _REFRESH_AHEAD_MS)
         if not group.position:
             return self._seek(hosted, machine, group, is_late=is_late)
-        start, end = covered_range(machine, group)
-        if not has_all(machine.history.parts, start, end, read.position):
+        selection = selection_of(machine, group)
+        lacks_tenants = needs_tenants(group) and not history.has_tenants(selection.start, selection.end, read.position)
+        if lacks_tenants or not history.has_all_of(selection, read.position):
             return _history_gone(group)
         if group.until:
-            self._ahead_until_ms[hosted.shard] = self._host.now_ms + _AHEAD_MS
+            self._keep_ahead(hosted.shard, _AHEAD_MS)
+        if wanted is not None:
+            self._times.clock.advance(self._host.now_ms)
         self._times.extend_horizon(hosted, machine, group.until)
-        page = read_timed_changes(machine, group, read.position, self._times.closed(hosted, machine, [(start, end)]))
+        page = read_timed_changes(machine, group, read.position, self._times.closed(hosted, machine, selection.spans()))
         read.position = page.position
-        has_more = page.position < position_of(machine.counter + 1) or end != wanted_range(machine, group)[1]
-        if page.changes or has_more or is_late or 0 < group.until <= page.resolved:
+        has_more = page.position < position_of(machine.counter + 1) or selection.end != wanted_range(machine, group)[1]
+        is_prompt = wanted is not None and not group.until
+        if page.changes or has_more or is_late or is_prompt or 0 < group.until <= page.resolved:
             return with_document_headers(page)
+        read.is_idle = bool(group.prefix) and not group.until
         return None
+
+    def _keep_ahead(self, shard: ShardId, for_ms: int) -> None:
+        self.ahead_until_ms[shard] = max(self.ahead_until_ms.get(shard, 0), self._host.now_ms + for_ms)
 
     def _seek(
         self, hosted: Hosted, machine: ShardStateMachine, group: ReadTimedChanges, *, is_late: bool
@@ -256,16 +310,25 @@ class ChangeReads:
             return None
         return seek(machine, group, self._times.closed(hosted, machine, [covered_range(machine, group)]))
 
-    def _serve_untimed(self, machine: ShardStateMachine, read: WaitingRead, *, is_late: bool) -> bool:
+    def _serve_untimed(
+        self, machine: ShardStateMachine, read: WaitingRead, *, is_late: bool, is_selective: bool
+    ) -> bool:
         group, now = read.group, position_of(machine.counter + 1)
         if not group.position:
             self._reply(read.route, _beginning(machine, read, now))
             return True
-        if not machine.history.has_all(*common_range(machine, group), read.position, with_apps=wants_apps(group)):
+        history, (start, end), selection = machine.history, common_range(machine, group), None
+        is_of_tenant = group.prefix.startswith(b".", apps.DIGITS)
+        if is_selective and (not is_of_tenant or history.has_tenants(start, end, read.position)):
+            selection = Selection((group.prefix,), start, end)
+            is_complete = history.has_all_of(selection, read.position)
+        else:
+            is_complete = history.has_all(start, end, read.position, with_apps=wants_apps(group))
+        if not is_complete:
             self._reply(read.route, _history_gone(group))
             return True
         if read.position < now:
-            page = read_changes(machine, group, read.position)
+            page = read_changes(machine, group, read.position, selection)
             has_large = LargeValue in [type(value) for _, _, value in page.changes]
             if has_large and has_documents(self._follower, machine):
                 page = with_document_headers(page)
@@ -279,6 +342,7 @@ class ChangeReads:
         is_late = is_late or _may_need_tick(group)  # this shard resolves no time
         if is_late:
             self._reply(read.route, Changes(group.id, (), read.position))
+        read.is_idle = selection is not None
         return is_late
 
     def _state(self, shard: ShardId) -> ShardState:
@@ -292,6 +356,10 @@ class ChangeReads:
 
 def _may_need_tick(group: ReadChanges) -> bool:
     return isinstance(group, ReadTimedChanges) and (group.until > 0 or not group.position)
+
+
+def _unavailable(group: ReadChanges, detail: str) -> Rejected:
+    return Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, detail)
 
 
 def _history_gone(group: ReadChanges, detail: str = "the shard has dropped changes after the cursor") -> Rejected:
@@ -311,4 +379,4 @@ def _amid_parts(group: ReadChanges) -> Rejected:
 
     A changefeed must get all changes of a transaction in a shard, or none (rule 54).
     """
-    return Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, "the shard is applying a large transaction")
+    return _unavailable(group, "the shard is applying a large transaction")

@@ -95,6 +95,10 @@ class RetentionKeeper:
         self._propose(hosted, machine, keep_ms)
         return False
 
+    def demand_options(self, hosted: Hosted, machine: ShardStateMachine) -> None:
+        """Propose the options that a shard with a history lacks, without waiting for the next check."""
+        self._propose(hosted, machine, machine.history.keep_ms)
+
     def run(self) -> None:
         """Drop the changes that are old enough, and end the retention that no changefeed needs."""
         now_ms = self._host.now_ms

@@ -6,38 +6,48 @@ here deletes stored changes. `zkv.core.node.changefeeds.history_cleaner` deletes
 
 A shard of the table `documents` has a second sequence of changes for app rows, such as jobs and cached results. It has
 its own limit of bytes and its own range of engine keys. So these rows do not displace the changes of documents, and a
-change stream does not read them. All other readers get both sequences, merged by version.
+change stream does not read them. All other readers get both sequences, merged by version. The collections and the
+catalogues of tenants belong to the main sequence.
 """
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping
 from heapq import merge
 from itertools import chain
+from typing import Final
 
 from msgspec.structs import replace
 
 from zkv import limits
 from zkv.core.formats.apps import kind_of
+from zkv.core.formats.documents import is_of_documents
+from zkv.core.shard.changefeed.dropped_groups import DroppedGroups
+from zkv.core.shard.changefeed.group_index import GroupIndex
 from zkv.core.shard.changefeed.messages import REQUESTED
 from zkv.core.shard.changefeed.records import (
     APP_OFFSET,
     APP_RETENTION_RECORD,
     RETENTION_RECORD,
     SIZE_RECORD,
+    TENANTS_RECORD,
     ChangeRetention,
     HistorySize,
     KeptPart,
     SetChangeRetention,
+    SetGroupOptions,
     SetHistoryOptions,
+    decode_parts,
     decode_retention,
     decode_size,
     encode,
     has_all,
     pack_change,
     position_of,
+    version_at,
     with_times,
 )
-from zkv.core.shard.changefeed.sequence import ChangeSequence, joined
+from zkv.core.shard.changefeed.selection import Selection, group_of
+from zkv.core.shard.changefeed.sequence import ChangeSequence, fewer_parts, joined, joined_parts
 from zkv.core.shard.key_layout import SPACE_BYTES, VERSION_BYTES, KvReader, WriteBatch, change_key
 from zkv.core.shard.large_values.messages import StoredValue
 from zkv.core.shard.metadata import ShardMetadata
@@ -45,6 +55,7 @@ from zkv.core.shard.metadata import ShardMetadata
 SKIPPED_MAX = 1_000
 RECENT_ROWS_MAX = 2_000
 RECENT_BYTES_MAX = 512 * 1024
+_NO_GROUP: Final = b"/"  # its keys belong to the main sequence
 Stored = Iterator[tuple[bytes, bytes]]  # changes by engine key
 Older = tuple[tuple[int, int], ...]  # (space, last version) of changes from before a split or a merge
 
@@ -55,6 +66,8 @@ class ChangeHistory:
     `keep_ms` is how long they are kept; with 0, none are.
 
     `space` gets the new changes. `older`: spaces with changes from before a split or a merge.
+    `tenant_parts`: from which version on the main sequence has the documents of tenants; empty: it gets none.
+    The node sets `index`, on which no entry depends.
     """
 
     def __init__(self, metadata: ShardMetadata, rows: KvReader, space: int, older: Older) -> None:
@@ -69,6 +82,8 @@ class ChangeHistory:
         # The latest changes, so that a changefeed without backlog does not scan the engine in each turn.
         self._recent: list[tuple[bytes, bytes]] = []
         self._recent_bytes = 0
+        self.dropped_groups = DroppedGroups(metadata)
+        self.index: GroupIndex | None = None
         self.load()
 
     def load(self) -> None:
@@ -80,6 +95,10 @@ class ChangeHistory:
         self.sequences = [one for one in (self._main, self._apps) if one.keep_ms]
         stored = self._metadata.get(SIZE_RECORD)
         self.size = decode_size(stored) if stored is not None else HistorySize(0, limits.KEPT_CHANGES_BYTES)
+        self._step_bytes = self.size.bytes_max // limits.KEPT_CHANGES_STEPS
+        stored = self._metadata.get(TENANTS_RECORD)
+        self.tenant_parts: tuple[KeptPart, ...] = () if stored is None else decode_parts(stored)
+        self._group, self._group_sequence = _NO_GROUP, self._main  # of the last change
 
     @property
     def parts(self) -> tuple[KeptPart, ...]:
@@ -91,9 +110,20 @@ class ChangeHistory:
         """The version up to which every change was dropped."""
         return min((one.dropped for one in self.sequences), default=0)
 
+    @property
+    def surplus(self) -> int:
+        """The version up to which the main sequence exceeds the history's size, or 0. The leader then logs a drop."""
+        return self._main.surplus(self._step_bytes, self.size.bytes_max) if self.dropped_groups.is_kept else 0
+
+    @property
+    def is_indexed(self) -> bool:
+        """Whether `index` has all changes of the main sequence."""
+        return self.index is not None and (not self.keep_ms or self.index.after <= self._main.dropped)
+
     def sequence_of(self, key: bytes) -> ChangeSequence:
         """The sequence that gets the changes of this partition key."""
-        return self._apps if self.separates_apps and kind_of(key) else self._main
+        is_of_apps = not is_of_documents(key) if self.tenant_parts else bool(kind_of(key))
+        return self._apps if self.separates_apps and is_of_apps else self._main
 
     # Writing ---------------------------------------------------------------------------------------------------------
 
@@ -114,16 +144,41 @@ class ChangeHistory:
         if self.times:
             stored = with_times(stored, self.times)
         engine_key = self._prefix + version.to_bytes(VERSION_BYTES, "big") + key
-        sequence = self.sequence_of(key)
+        sequence, index = self._main, self.index
+        if self.separates_apps or index is not None:
+            group = group_of(key)
+            if group != self._group:
+                self._group, self._group_sequence = group, self.sequence_of(group)
+            sequence = self._group_sequence
+            if index is not None and not sequence.offset:
+                index.add(group, version)
         changes[_moved(engine_key, sequence.offset) if sequence.offset else engine_key] = stored
         self._recent.append((engine_key, stored))
         self._recent_bytes += len(engine_key) + len(stored)
         if self._recent_bytes > RECENT_BYTES_MAX or len(self._recent) > RECENT_ROWS_MAX:
             self._forget_recent()
         sequence.new_bytes += len(engine_key) + len(stored)
-        if sequence.new_bytes >= self.size.bytes_max // limits.KEPT_CHANGES_STEPS:
-            sequence.end_step(version, self.size.bytes_max)
+        if sequence.new_bytes >= self._step_bytes:
+            self._end_step(sequence, version)
             self._forget_older()
+
+    def _end_step(self, sequence: ChangeSequence, version: int) -> None:
+        """End a step. If the leader logs the drops with their groups, drop only what it is far too late for."""
+        bytes_max, before = self.size.bytes_max, self._main.dropped
+        if sequence is self._main and self.dropped_groups.is_kept:
+            bytes_max += bytes_max // 2
+        sequence.end_step(version, self._step_bytes, bytes_max)
+        self._give_up_groups(before)
+
+    def _give_up_groups(self, before: int) -> None:
+        """Follow a drop that has named no groups, if the main sequence has dropped changes after `before`."""
+        if self._main.dropped > before:
+            self.dropped_groups.give_up(self._main.dropped)
+            self._trim_index()
+
+    def _trim_index(self) -> None:
+        if self.index is not None:
+            self.index.drop(self._main.dropped)
 
     def _forget_older(self) -> None:
         self.older = tuple(one for one in self.older if one[1] > self.dropped)
@@ -138,16 +193,22 @@ class ChangeHistory:
         if not entry.keep_ms:
             self.older = ()
             self._forget_recent()
-            for record in (RETENTION_RECORD, APP_RETENTION_RECORD, SIZE_RECORD):
+            self.index = None
+            self.dropped_groups.end()
+            for record in (RETENTION_RECORD, APP_RETENTION_RECORD, SIZE_RECORD, TENANTS_RECORD):
                 self._metadata.delete(record)
             self.load()
             return
         if not self.keep_ms:
             self._main.put(ChangeRetention(entry.keep_ms, (KeptPart(b"", counter),)))
+        if isinstance(entry, SetGroupOptions):
+            self._set_group_options(entry, counter)
+        before = self._main.dropped
         for sequence in self.sequences:
             sequence.put(replace(sequence.retention, keep_ms=entry.keep_ms))
             if entry.drop_to:
                 sequence.drop(min(entry.drop_to, counter))
+        self._give_up_groups(before)
         if isinstance(entry, SetHistoryOptions):
             self._set_options(entry, counter)
         self.load()
@@ -158,8 +219,22 @@ class ChangeHistory:
             self._apps.put(_empty_beside(self._main.retention))
         if entry.size is not None:
             self._metadata.put(SIZE_RECORD, encode(entry.size))
-            for sequence in self.sequences:
-                sequence.end_step(counter, entry.size.bytes_max)
+            sequences = self.sequences
+            self.store()
+            self.load()
+            for sequence in sequences:
+                self._end_step(sequence, counter)
+
+    def _set_group_options(self, entry: SetGroupOptions, counter: int) -> None:
+        if entry.joins_tenants and not self.tenant_parts:
+            self._metadata.put(TENANTS_RECORD, encode((KeptPart(b"", counter),)))
+        if entry.lists_groups and not self.dropped_groups.is_kept:
+            self.dropped_groups.begin(self.parts)
+        if entry.drop is not None and self.dropped_groups.is_kept:
+            self.dropped_groups.add(entry.drop.groups)
+            self.dropped_groups.give_up(entry.drop.unlisted)
+            self._main.drop(entry.drop.version)
+            self._trim_index()
 
     def store(self) -> None:
         """Write the records that have changed. Called at the end of a turn, and before a split."""
@@ -176,6 +251,55 @@ class ChangeHistory:
         """
         needed = self.sequences if with_apps else [self._main]
         return all(has_all(one.parts, start, end, position) for one in needed)
+
+    def has_all_of(self, selection: Selection, position: bytes) -> bool:
+        """Whether the main sequence has dropped no change of the selection from `position` on."""
+        if has_all(self.parts, selection.start, selection.end, position):
+            return True
+        return self.dropped_groups.spares(selection, position)
+
+    def has_tenants(self, start: bytes, end: bytes, position: bytes) -> bool:
+        """Whether the main sequence has got the changes of tenants' documents in [start, end) from `position` on."""
+        return bool(self.tenant_parts) and has_all(self.tenant_parts, start, end, position)
+
+    def read_indexed(self, selection: Selection, position: bytes) -> Stored:
+        """As `read`, but only the versions that have changed a key group of the selection. `index` must have them."""
+        assert self.index is not None
+        for first, last in self.index.runs_from(version_at(position), selection):
+            position = max(position, position_of(first))
+            yield from _own(self._between(position, last), self.parts, selection.start, selection.end)
+            position = max(position, position_of(last + 1))
+
+    def _between(self, position: bytes, last: int) -> Stored:
+        """The changes of the main sequence from `position` up to the version `last`, and perhaps of app rows."""
+        recent, first = self._recent, self._prefix + position
+        if recent and first >= recent[0][0][: SPACE_BYTES + VERSION_BYTES]:
+            end = bisect_left(recent, (self._prefix + position_of(last + 1), b""))
+            return iter(recent[bisect_left(recent, (first, b"")) : end])
+        scans = [self._rows.scan(*span) for span in self._spans(position, last)]
+        return scans[0] if len(scans) == 1 else merge(*scans, key=_position)
+
+    def _spans(self, position: bytes, last: int) -> list[tuple[bytes, bytes]]:
+        """The engine ranges of the main sequence from `position` up to the version `last`, ordered as in `_scan`."""
+        stops = [
+            (space, position_of(min(stop, last) + 1)) for space, stop in [*reversed(self.older), (self.space, last)]
+        ]
+        return [(change_key(space, position), change_key(space, stop)) for space, stop in stops if position < stop]
+
+    def index_earlier(self, count: int) -> int:
+        """Extend `index` backwards by about `count` changes. Return how many were read."""
+        index, after = self.index, self._main.dropped
+        assert index is not None
+        scans = [self._rows.scan(*span, reverse=True) for span in self._spans(position_of(after + 1), index.after)]
+        found: list[tuple[bytes, int]] = []
+        for engine_key, _ in merge(*scans, key=_position, reverse=True):
+            version = version_at(engine_key[SPACE_BYTES:])
+            if len(found) >= count and version < found[-1][1]:
+                after = version
+                break
+            found.append((group_of(engine_key[SPACE_BYTES + VERSION_BYTES :]), version))
+        index.add_earlier(found, min(after, index.after))
+        return len(found)
 
     def read(self, start: bytes, end: bytes, position: bytes, *, with_apps: bool = True) -> Stored:
         """The kept changes of the partition keys [start, end) from `position` on, as of this call.
@@ -234,6 +358,9 @@ class ChangeHistory:
         if stored is not None:
             self.older = (*self.older, (space, counter))
         self._main.put(joined(own, other, at, merged))
+        self.index = None
+        self.dropped_groups.merge(at, metadata, own.parts, other.parts)
+        self._merge_tenant_parts(at, metadata.get(TENANTS_RECORD), merged)
         of_apps = metadata.get(APP_RETENTION_RECORD)
         if of_apps is not None or self.separates_apps:
             own = self._apps.retention if self.separates_apps else _empty_beside(own)
@@ -241,6 +368,14 @@ class ChangeHistory:
             self._apps.put(joined(own, other, at, merged))
         self.load()
         return merged
+
+    def _merge_tenant_parts(self, at: bytes, stored: bytes | None, merged: int) -> None:
+        if stored is not None or self.tenant_parts:
+            from_now = (KeptPart(b"", merged),)
+            parts = joined_parts(
+                self.tenant_parts or from_now, from_now if stored is None else decode_parts(stored), at
+            )
+            self._metadata.put(TENANTS_RECORD, encode(fewer_parts(parts)))
 
 
 def _empty_beside(main: ChangeRetention) -> ChangeRetention:

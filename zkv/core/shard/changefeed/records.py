@@ -21,6 +21,8 @@ from zkv.core.shard.large_values.messages import LargeValue, StoredValue, decode
 RETENTION_RECORD: Final = b"k"  # key in the shard metadata
 APP_RETENTION_RECORD: Final = b"ka"  # the same for the changes of app rows, once the shard keeps them apart
 SIZE_RECORD: Final = b"kz"  # HistorySize
+TENANTS_RECORD: Final = b"kt"  # KeptParts: from which version on the main sequence has the documents of tenants
+DROPPED_GROUPS_RECORD: Final = b"kd"  # see `dropped_groups`
 APP_OFFSET: Final = 1 << 63  # is added to the version in the engine key of a change that is kept apart
 _TOGETHER_BYTES: Final = 2
 _DELETED: Final = b"\0"
@@ -62,6 +64,26 @@ class SetHistoryOptions(SetChangeRetention, frozen=True, gc=False):
 
     separates_apps: bool = False
     size: HistorySize | None = None
+
+
+class GroupDrop(Message, frozen=True, gc=False):
+    """Drop the main sequence up to `version`. `groups` has each key group's last such change, if above `unlisted`."""
+
+    version: int
+    groups: tuple[tuple[bytes, int], ...]
+    unlisted: int
+
+
+class SetGroupOptions(SetHistoryOptions, frozen=True, gc=False):
+    """The same log entry with further fields for the table `documents`.
+
+    With `joins_tenants`, the further changes of tenants' documents and catalogues go into the main sequence. With
+    `lists_groups`, the shard remembers the key groups of the changes that it drops, which `drop` tells it.
+    """
+
+    joins_tenants: bool = False
+    lists_groups: bool = False
+    drop: GroupDrop | None = None
 
 
 class KeptPart(Message, frozen=True, gc=False):
@@ -111,8 +133,9 @@ class StoredChange(NamedTuple):
 
 pack_times = _TIMES.pack
 encode = msgspec.msgpack.Encoder().encode
-_set_retention = msgspec.msgpack.Decoder(SetHistoryOptions)
+_set_retention = msgspec.msgpack.Decoder(SetGroupOptions)
 decode_size = msgspec.msgpack.Decoder(HistorySize).decode
+decode_parts = msgspec.msgpack.Decoder(tuple[KeptPart, ...]).decode
 _retention = msgspec.msgpack.Decoder(ChangeRetention)
 
 
@@ -129,6 +152,11 @@ def decode_retention(data: bytes) -> ChangeRetention:
 def position_of(version: int, key: bytes = b"") -> bytes:
     """The position before the changes of this version, or of this version from the partition key on."""
     return version.to_bytes(VERSION_BYTES, "big") + key
+
+
+def version_at(position: bytes) -> int:
+    """The version with which a position begins."""
+    return int.from_bytes(position[:VERSION_BYTES].ljust(VERSION_BYTES, b"\0"), "big")
 
 
 def position_after(version: int, key: bytes) -> bytes:

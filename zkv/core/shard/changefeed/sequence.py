@@ -1,12 +1,14 @@
 """The bookkeeping of one sequence of kept changes: from which version on it is complete, and how large it is."""
 
 from bisect import bisect_right
+from typing import Final
 
 from msgspec.structs import replace
 
-from zkv import limits
 from zkv.core.shard.changefeed.records import ChangeRetention, KeptPart, decode_retention, encode
 from zkv.core.shard.metadata import ShardMetadata
+
+_PARTS_MAX: Final = 256
 
 
 class ChangeSequence:
@@ -45,30 +47,50 @@ class ChangeSequence:
         if self.new_bytes != self._retention.new_bytes:
             self.put(self.retention)
 
-    def end_step(self, version: int, bytes_max: int) -> None:
+    def end_step(self, version: int, step_bytes: int, bytes_max: int) -> None:
         """End a step: a run of changes that is dropped as a whole. Then drop the oldest steps above `bytes_max`."""
         steps = (*self._retention.steps, (version, self.new_bytes))
         self.put(replace(self._retention, steps=steps, new_bytes=0))
-        step_bytes = bytes_max // limits.KEPT_CHANGES_STEPS
-        while steps := self._retention.steps:
-            size = self._retention.size
-            if size - steps[0][1] < bytes_max - step_bytes and size < 2 * bytes_max:
-                return
-            self.drop(steps[0][0])
+        if surplus := self.surplus(step_bytes, bytes_max):
+            self.drop(surplus)
+
+    def surplus(self, step_bytes: int, bytes_max: int) -> int:
+        """Return the version up to which the ended steps exceed `bytes_max`, or 0."""
+        steps, surplus = self._retention.steps, 0
+        size = sum([step_size for _, step_size in steps])
+        for version, step_size in steps:
+            if size - step_size < bytes_max - step_bytes and size < 2 * bytes_max:
+                break
+            surplus, size = version, size - step_size
+        return surplus
 
     def drop(self, version: int) -> None:
         """Drop the changes up to this version. The parts of a merged shard become one (`joined`)."""
         dropped = max(version, self.dropped)
         steps = tuple(step for step in self._retention.steps if step[0] > dropped)
-        parts = tuple(KeptPart(part.start, max(part.dropped, dropped)) for part in self.parts)
-        if all(part.dropped == dropped for part in parts):
-            parts = (KeptPart(b"", dropped),)
-        self.put(replace(self.retention, parts=parts, steps=steps))
+        self.put(replace(self.retention, parts=raised_parts(self.parts, dropped), steps=steps))
+
+
+def raised_parts(parts: tuple[KeptPart, ...], version: int) -> tuple[KeptPart, ...]:
+    """Return the parts with at least this version. If none has a higher one, they become one part."""
+    if all(part.dropped <= version for part in parts):
+        return (KeptPart(b"", version),)
+    return tuple([KeptPart(part.start, max(part.dropped, version)) for part in parts])
+
+
+def joined_parts(own: tuple[KeptPart, ...], other: tuple[KeptPart, ...], at: bytes) -> tuple[KeptPart, ...]:
+    """The parts after a merge. `other` are those of the partition keys from `at` on."""
+    first = max(0, bisect_right([part.start for part in other], at) - 1)
+    parts = [part for part in own if part.start < at]
+    return tuple(parts + [KeptPart(max(part.start, at), part.dropped) for part in other[first:]])
+
+
+def fewer_parts(parts: tuple[KeptPart, ...]) -> tuple[KeptPart, ...]:
+    """Bound parts that no drop combines, by giving all of them the highest version."""
+    return parts if len(parts) <= _PARTS_MAX else raised_parts(parts, max([part.dropped for part in parts]))
 
 
 def joined(own: ChangeRetention, other: ChangeRetention, at: bytes, version: int) -> ChangeRetention:
     """The record after a merge at this version. `other` is that of the partition keys from `at` on."""
-    first = max(0, bisect_right([part.start for part in other.parts], at) - 1)
-    parts = [part for part in own.parts if part.start < at]
-    parts += [KeptPart(max(part.start, at), part.dropped) for part in other.parts[first:]]
-    return ChangeRetention(max(own.keep_ms, other.keep_ms), tuple(parts), ((version, own.size + other.size),))
+    parts = joined_parts(own.parts, other.parts, at)
+    return ChangeRetention(max(own.keep_ms, other.keep_ms), parts, ((version, own.size + other.size),))

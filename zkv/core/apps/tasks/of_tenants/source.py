@@ -40,6 +40,7 @@ class PartitionSource(TaskSource):
     """
 
     _held: TenantClaims
+    _subqueues: TenantSubqueues
 
     def __init__(
         self,

@@ -169,6 +169,9 @@ def test_tenants_return_in_a_new_cluster(saved: Path, options: str, app: str) ->
         billing = Billing(client, app)
         for name in NAMES:
             billing.assert_documents(name)
+        if app == "copy":
+            billing.assert_jobs({})
+            billing.app.resume("default")
         billing.assert_jobs({name: name for name in NAMES})
 
 

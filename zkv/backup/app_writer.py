@@ -14,7 +14,7 @@ from zkv.backup.tenant_writer import ChosenTenant
 from zkv.client.documents import blocking as documents
 from zkv.core.apps.queues.rows import name_of
 from zkv.core.apps.queues.task_rows import TaskRows
-from zkv.core.apps.tasks import pauses
+from zkv.core.apps.tasks import holds, pauses
 from zkv.core.apps.tasks.inventory import stored_queues
 from zkv.core.apps.tenants import directory
 from zkv.core.apps.tenants.tenant import Tenant
@@ -30,13 +30,14 @@ from zkv.errors import InvalidRequest, NoSuchTable, TableExists
 
 
 class SavedApp:
-    """The app `saved_name` of a backup, which will get the name `name`.
+    """The app `saved_name` of a backup, which will get the name `name`. If the names differ, it `is_copy`.
 
     The check of the backup calls `add` with each piece of the table `documents`, and then `find_collections`.
     """
 
     def __init__(self, saved_name: str, name: str) -> None:
         self.name = name
+        self.is_copy = name != saved_name
         self.has_results = self.has_jobs = False
         self.clocks: list[ArchivedRow] = []
         self.pauses: set[bytes] = set()
@@ -55,7 +56,7 @@ class SavedApp:
                 self.placements[upkeep.app_key(self.name) + row.key.removeprefix(records)] = row.value
         jobs = self.moved(piece, results=False)
         self.clocks += saved_clocks(table, jobs)
-        self.pauses |= pauses_for(table, jobs, pauses_all=pauses_all)
+        self.pauses |= pauses_for(table, jobs, pauses_all=pauses_all or self.is_copy)
         for row in jobs.rows if isinstance(jobs, Rows) else ():
             if row.key.endswith(tasks.TENANTS) and pause_key_of(row.key):
                 self.queues_of_tenants.add(name_of(row.key).partition(tasks.QUEUE_PREFIX.encode())[2].decode())
@@ -80,6 +81,8 @@ class SavedApp:
     def _new_key(self, key: bytes, *, results: bool) -> bytes | None:
         """Of the rows in partitions, only those of schedules belong to no tenant. No lease is restored."""
         if not key.startswith(self._after_digits, apps.DIGITS):
+            return None
+        if self.is_copy and key == tasks.hold_key(self._saved_name):
             return None
         kind = apps.kind_of(key)
         owner = (kind == apps.LAST_TICK and apps.partition_of(key)) or self._saved_name
@@ -129,9 +132,11 @@ class AppWriter:
             self._client.delete_range(prefix=apps.app_prefix(partition) + apps.LAST_TICK, table=apps.TABLE)
             self._client.mdelete([TaskRows(app.name, one, partition).pause_key for one in queues], table=apps.TABLE)
 
-    def pause_tenants(self) -> None:
-        """Give the partitions the pauses of their apps' queues. This must precede the switch of any tenant."""
+    def pause_jobs(self) -> None:
+        """Let copies hold their jobs, and give the partitions their pauses. This precedes the switch of any tenant."""
         for app in self._saved:
+            if app.is_copy:
+                documents.run(self._client.ask, holds.hold(app.name))
             for rows in [TaskRows(app.name, queue) for queue in sorted(app.queues_of_tenants)]:
                 if rows.pause_key in app.pauses:
                     documents.run(self._client.ask, pauses.pause(rows))

@@ -20,6 +20,7 @@ from zkv.backup.format import (
     LargePart,
     PieceSize,
     Rows,
+    TenantHeader,
     rows_in,
 )
 from zkv.backup.gateway_reports import describes_gateway
@@ -106,7 +107,8 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
     names = {namespace_of(selection.new_name or name): namespace_of(name) for name in selection.collections}
     apps = [SavedApp(name, selection.new_name or name) for name in dict.fromkeys(selection.apps)]
     header, pieces = archive.skim(_needs_rows) if isinstance(archive, FileArchive) else archive.read()
-    tables, catalogue, rows = selection.tables_of(header), SavedCatalogue(), 0
+    is_whole = not isinstance(header, TenantHeader)
+    tables, catalogue, rows = selection.tables_of(header), SavedCatalogue(header.created_s, is_whole=is_whole), 0
     sizes, passed = {table.name: TableSize() for table in tables.values()}, archive.tell()
     clocks: dict[str, list[ArchivedRow]] = {name: [] for name in sizes}
     ids: set[bytes] = set()
@@ -366,7 +368,7 @@ class Restore:
             self._apps.restore_placements()
             self._collections.finish(replace=self._replace)
             self._apps.create_views()
-            self._apps.pause_tenants()
+            self._apps.pause_jobs()
             self._tenants.finish(replace=self._replace)
         finally:
             for database in sorted(databases):

@@ -5,6 +5,7 @@ as any other that has the tenant. It lacks what such a restore does not use: cac
 """
 
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Rows, TenantHeader
 from zkv.backup.saving import read_parts
@@ -13,7 +14,7 @@ from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.read_views.ranges import Pages, Snapshot, StoredRow, first_bytes, take_snapshot
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.reads import ReadValue
-from zkv.core.formats import apps
+from zkv.core.formats import apps, tasks
 from zkv.core.formats.queues import DELIMITER
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shardmap.messages import Partitioner
@@ -25,6 +26,7 @@ from zkv.documents.store.operations.collection_restores import is_history
 from zkv.errors import NoSuchTable
 
 Write = Callable[[Content], object]
+_NO_TASK: Final = "saved"  # its row shows that the backup has all rows of the last ticks, even if there is none
 
 
 def header_for(tenant: Tenant, created_s: int) -> TenantHeader:
@@ -56,6 +58,8 @@ def _save(snapshot: Snapshot, tenant: Tenant, write: Write) -> Steps[None]:
             yield from _copy(snapshot.pages(collection.id), lambda key: not is_history(key), write)
     jobs = snapshot.pages(apps.queues_prefix(tenant.partition))
     yield from _copy(jobs, lambda key: tenant_jobs.owner_of(key) == found.record.id, write)
+    write(Rows(0, (ArchivedRow(tasks.last_tick_key(tenant.partition, _NO_TASK), b"", 0, 0),)))
+    yield from _copy(snapshot.pages(apps.app_prefix(tenant.partition) + apps.LAST_TICK), lambda _: True, write)
 
 
 def _copy(pages: Pages, is_wanted: Callable[[bytes], bool], write: Write) -> Steps[None]:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from zkv.core.apps.queues.queue import QueueCounts, counts_of
 from zkv.core.apps.queues.rows import QueueRows, Record, Span, name_of
 from zkv.core.apps.queues.task_rows import TaskRows, rows_of
+from zkv.core.apps.tasks.holds import is_held
 from zkv.core.apps.tasks.listing import holding_tenants, present_tenants, tenants_of
 from zkv.core.apps.tasks.of_tenants.whole_queue import parts_of
 from zkv.core.apps.tasks.pauses import is_paused
@@ -42,7 +43,7 @@ class Counted(NamedTuple):
     """The jobs of a queue. `at_least` names the counts that have stopped at a limit.
 
     `ready_ms` is the earliest time of day from which one of the first jobs is ready, if any of them has such a time.
-    The due jobs of tenants that hold their jobs are `held`, and count for neither `counts` nor `ready_ms`.
+    The due jobs of tenants and apps that hold their jobs are `held`, and count for neither `counts` nor `ready_ms`.
     """
 
     counts: QueueCounts
@@ -66,6 +67,7 @@ class QueueStatus(NamedTuple):
     app: str = ""
     is_paused: bool = False
     held: int = 0
+    is_held: bool = False  # the app holds all its jobs
 
 
 class _FirstRows(NamedTuple):
@@ -135,7 +137,13 @@ def cursor_after(name: bytes, app: str = "") -> str:
 
 def count_jobs(rows: QueueRows, most: int) -> Steps[Counted]:
     """Count a queue's jobs with those of its tenants, but only about `most` rows of each kind."""
-    return _sum((yield from _count_parts((yield from parts_of(rows)), most)))
+    counted = _sum((yield from _count_parts((yield from parts_of(rows)), most)))
+    return _all_held(counted) if isinstance(rows, TaskRows) and (yield from is_held(rows)) else counted
+
+
+def _all_held(counted: Counted) -> Counted:
+    at_least = list(dict.fromkeys(["held" if state == "ready" else state for state in counted.at_least]))
+    return Counted(counted.counts._replace(ready=0), at_least, None, counted.held + counted.counts.ready)
 
 
 def _count_parts(parts: Sequence[QueueRows], most: int) -> Steps[list[Counted]]:
@@ -197,6 +205,8 @@ def read_status(table: str, name: str, wall_ms: int, app: str = "") -> Steps[Que
     rows = rows_of(table, name, app)
     parts = yield from parts_of(rows)
     found = yield from _count_parts(parts, _COUNTED_MAX)
+    if holds_all := isinstance(rows, TaskRows) and (yield from is_held(rows)):
+        found = [*map(_all_held, found)]
     counts, at_least, ready_ms, held = _sum(found)
     length = sum((yield from concurrently([*map(_length, parts, found)])))
     is_estimated = any(state not in ("dead", "held") for state in at_least)
@@ -205,7 +215,7 @@ def read_status(table: str, name: str, wall_ms: int, app: str = "") -> Steps[Que
     if ready_ms is not None:
         oldest_s = max(wall_ms - ready_ms, 0) / 1_000
     paused = isinstance(rows, TaskRows) and (yield from is_paused(rows))
-    return QueueStatus(name, length, is_estimated, oldest_s, counts, at_least, app, paused, held)
+    return QueueStatus(name, length, is_estimated, oldest_s, counts, at_least, app, paused, held, holds_all)
 
 
 def _length(rows: QueueRows, counted: Counted) -> Steps[int]:

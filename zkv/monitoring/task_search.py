@@ -10,6 +10,7 @@ from typing import Final
 
 from zkv.core.apps.queues.rows import Record, Span
 from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks.holds import is_held
 from zkv.core.apps.tasks.inventory import stored_queues
 from zkv.core.apps.tasks.listing import present_tenants, tenants_of
 from zkv.core.apps.tasks.of_tenants.whole_queue import parts_of
@@ -65,7 +66,7 @@ def _all_apps() -> Steps[list[str]]:
 def _unserved(parts: Sequence[TaskRows], wall_ms: int) -> Steps[set[str]]:
     """The first part is the app's own queue. It has the workers of all parts, with the tags of both modes."""
     rows = parts[0]
-    if (yield from is_paused(rows)):
+    if (yield from is_paused(rows)) or (yield from is_held(rows)):
         return set()
     leases = yield from rows.all_rows(rows.workers)
     workers = [rows.decode(key, value, tasks.Worker) for key, _, value in leases]

@@ -137,9 +137,11 @@ def restore_archive(
         job.restore_users()
         with job.running():
             rows = _write(job, archive, address, timeout_s)
-    pauses = checked.pauses.union(*[app.pauses for app in checked.apps])
+    pauses = checked.pauses.union(*[app.pauses for app in checked.apps if not app.is_copy])
     if paused := len([key for key in pauses if not partition_of(key)]):  # partitions have copies
         note(f"zkv: paused queues of tasks: {paused}; `zkv queues --table documents` lists them")
+    for name in [app.name for app in checked.apps if app.is_copy]:
+        note(f"zkv: the app {name} runs no jobs and schedules until `zkv queues resume QUEUE --app {name}`")
     for one in job.held_tenants:
         note(f"zkv: the tenant {one.name!r} of app {one.app} runs no jobs until `zkv tenants release-jobs`")
     if adopted is not None:

@@ -90,9 +90,10 @@ def queues(
     has_held = any(queue.held for queue in found)
     show_rows([_fields(one) if as_json else _cells(one, has_held=has_held) for one in found], as_json=as_json)
     for queue in found:
-        if queue.is_paused and not as_json:
-            note(f"queue {queue.name} is paused until `zkv queues resume {queue.name} --app {queue.app}`")
-        if queue.held and not as_json:
+        if (queue.is_paused or queue.is_held) and not as_json:
+            state = "of a restored copy is held" if queue.is_held else "is paused"
+            note(f"queue {queue.name} {state} until `zkv queues resume {queue.name} --app {queue.app}`")
+        if queue.held and not queue.is_held and not as_json:
             note(f"queue {queue.name} has jobs that are held until `zkv tenants release-jobs {queue.app} TENANT`")
     if not found and not as_json:
         hint = "; the queues of an app need --app" if table == _TABLE else ""
@@ -339,7 +340,7 @@ def resume(
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
 ) -> None:
-    """End the pause of a queue of tasks.
+    """End the pause of a queue of tasks, or its hold in an app that was restored under another name.
 
     Example: zkv queues resume tasks:default --app shop
     """

@@ -100,7 +100,7 @@ class _Handle(ABC, Generic[R_co]):
         if not job.is_changed:
             status = yield from jobs.wait(self._id, timeout_s, self._note_queued)
             if transaction is None or not status.has_ended:
-                return status
+                return (yield from job.with_hold(status))
         status = yield from job.status()
         if status.has_ended:
             return status
@@ -113,7 +113,8 @@ class _Handle(ABC, Generic[R_co]):
         self._was_queued |= self._is_new and self._transaction is not None and self._transaction.has_committed
         status = yield from self._with_jobs(lambda jobs: self._final_status(jobs, timeout_s), only_reads=True)
         if status.state == "held":
-            raise Timeout(f"{name} is held", advice="`zkv tenants release-jobs` lets the jobs of its tenant run")
+            advice = "`zkv tenants release-jobs` lets the jobs of a tenant run, and `zkv queues resume` those of an app"
+            raise Timeout(f"{name} is held, as a job of a restored copy", advice=advice)
         if not status.has_ended:
             raise Timeout(f"{name} is still {status.state}", advice="wait again, and check that a worker runs its task")
         if status.state == "dead":

@@ -148,6 +148,12 @@ class TickProgress(msgspec.Struct, frozen=True, array_like=True):
     last: str | None
 
 
+class Hold(msgspec.Struct, frozen=True, array_like=True):
+    """The row of an app that holds the jobs and schedules of all its queues but the `resumed` ones."""
+
+    resumed: list[str]
+
+
 def label_of(task: str, *, per_tenant: bool) -> str:
     """The name from which the TAG and the schedule of a task derive. A task that changes its mode is another one."""
     return task + PER_TENANT if per_tenant else task
@@ -206,6 +212,11 @@ def tick_in(nonce: bytes) -> int | None:
 def last_tick_key(app: str, tag: str) -> bytes:
     """The key of a task's Schedule as of its last tick. It is outside the queues, between which a task can move."""
     return b"%b%b.%b/" % (apps.app_prefix(app), apps.LAST_TICK, tag.encode())
+
+
+def hold_key(app: str) -> bytes:
+    """The key of an app's Hold. It lies among the rows of the last ticks."""
+    return last_tick_key(app, "held")
 
 
 def subqueue_of(task: str, key: str) -> str:

@@ -14,6 +14,7 @@ import msgspec
 from zkv import limits
 from zkv.core.apps.queues.rows import QueueRows, Record, Span
 from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks.holds import is_held
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.large_values.reads import get_header
@@ -49,7 +50,7 @@ class JobFilter(NamedTuple):
 
 
 class ListedJob(NamedTuple):
-    """A job that is unfinished, or a dead letter. A due job is "held" while its tenant holds its jobs.
+    """A job that is unfinished, or a dead letter. A due job is "held" while its tenant or app holds its jobs.
 
     `due_at` is the time from which a waiting job can run, in seconds since 1970. `error` is that of the last attempt.
     `arguments` has JSON values by the names of the parameters, or is None if they are too long for a list.
@@ -142,7 +143,8 @@ def find_records(
     sections = yield from _sections(rows, task, tenant_id)
     if rereads:
         sections.append((_of_tenant(rows.ready, tenant_id), ["queued"]))
-    if rows.partition:
+    holds_all = "held" in states and isinstance(rows, TaskRows) and (yield from is_held(rows))
+    if rows.partition or holds_all:
         sections = [(span, [*some, "held"] if "queued" in some else some) for span, some in sections]
     place, position = _decode_cursor(cursor)
     found: list[Found] = []
@@ -158,6 +160,8 @@ def find_records(
             if page.position is not None:  # a further scan is needed only if few rows match
                 rows_max = limits.SCAN_PAGE_ROWS_MAX
             jobs = yield from _jobs_in(rows, page.rows, JobFilter(task, None, tenant_id), possible)
+            if holds_all:
+                jobs = [one._replace(state="held") if one.state == "queued" else one for one in jobs]
             found += [one for one in jobs if one.state in states]
             after = found[limit].row[0] if len(found) > limit else page.position
         place, position = (place + 1, b"") if after is None else (place, after)

@@ -6,11 +6,15 @@ has its row `when/tenants`. One commit changes all copies, and stores their stat
 
 from contextlib import suppress
 
+import msgspec
+
 from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks import holds
+from zkv.core.apps.tasks.inventory import stored_queues
 from zkv.core.client import operations as ops
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
-from zkv.core.formats import apps, queues
+from zkv.core.formats import apps, queues, tasks
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.commands import Delete, Put
 from zkv.errors import Conflict
@@ -22,8 +26,37 @@ def pause(rows: TaskRows) -> Steps[None]:
 
 
 def resume(rows: TaskRows) -> Steps[None]:
-    """Let workers claim jobs again."""
-    return _change(rows, is_paused=False)
+    """Let workers claim jobs again. This also ends the app's hold of the queue."""
+    while (yield from holds.is_held(rows)):
+        with suppress(Conflict):
+            yield from _release(rows)
+    yield from _change(rows, is_paused=False)
+
+
+def _release(rows: TaskRows) -> Steps[None]:
+    """The hold ends with the last stored queue, so that it surprises nobody who adds a queue later."""
+    transaction, key = TransactionBuffer(), tasks.hold_key(rows.app)
+    if (value := (yield from transaction.get(rows.table, key, check=True))) is not None:
+        resumed = [*rows.decode(key, value, tasks.Hold).resumed, rows.queue]
+        is_last = set((yield from stored_queues(rows.app))) <= set(resumed)
+        transaction.write(rows.table, Delete(key) if is_last else Put(key, msgspec.msgpack.encode(tasks.Hold(resumed))))
+        yield from transaction.run_commit()
+
+
+def obey_hold(rows: TaskRows) -> Steps[None]:
+    """Pause a queue of an app that holds its jobs. A worker calls this before its first claim."""
+    key = tasks.hold_key(rows.app)
+    while (yield from holds.is_held(rows)):
+        transaction = TransactionBuffer()
+        found = yield from transaction.mget(rows.table, [key, rows.pause_key, rows.tenants_key], check=True)
+        if found[rows.pause_key] is not None or not holds.covers(rows, found[key]):
+            return
+        transaction.write(rows.table, _write(rows, is_paused=True))
+        if found[rows.tenants_key] is not None:
+            transaction.write(rows.table, Put(rows.tenants_key, queues.PAUSED))
+            _write_copies(transaction, rows, is_paused=True)
+        with suppress(Conflict):
+            return (yield from transaction.run_commit())
 
 
 def is_paused(rows: TaskRows) -> Steps[bool]:

@@ -14,6 +14,7 @@ from zkv.core.apps.tasks.cluster_time import ClusterTime, OwnTime
 from zkv.core.apps.tasks.dates import DueTasks
 from zkv.core.apps.tasks.held import HeldTasks, TaskJob, WorkerLease, completion, end_of_hold
 from zkv.core.apps.tasks.options import TaskOptions
+from zkv.core.apps.tasks.pauses import obey_hold
 from zkv.core.apps.tasks.schedules import Schedules
 from zkv.core.apps.tasks.subqueues import Subqueues
 from zkv.core.client.concurrent_steps import concurrently
@@ -52,6 +53,7 @@ class TaskSource(Source[TaskJob]):
         self._schedules = Schedules(rows, known, around, time)
         self._has_more = False  # the queue can have ready jobs beyond those that were read ahead
         self._expects_wakeups = False
+        self._may_be_held = True  # `turns` asks that for all its sources
         self._further: list[CheckRange] = []  # the conditions of the last look, except those on the ready jobs
 
     def trust_own_clock(self) -> None:
@@ -63,6 +65,9 @@ class TaskSource(Source[TaskJob]):
             yield from self._lower_counts(out)
         if not wanted:
             return Plan([self.commit([], out)], 0)
+        if self._may_be_held:
+            yield from obey_hold(self._rows)
+            self._may_be_held = False
         needs_jobs = self._expects_wakeups or len(self._ahead.rows) < wanted
         if self._ahead.is_stale or (needs_jobs and not self._subqueues.pending):
             yield from self._look(wanted)
@@ -70,7 +75,7 @@ class TaskSource(Source[TaskJob]):
 
     def take_turns(self, turns: Turns[TaskJob], block_rows: int) -> None:
         """Let `turns` call `look_ahead` and `plan_ahead` in place of `plan`, for blocks of this size."""
-        self.turns, self._ahead.block_rows_max = turns, block_rows
+        self.turns, self._ahead.block_rows_max, self._may_be_held = turns, block_rows, False
 
     @property
     def offered(self) -> int:
@@ -205,7 +210,9 @@ class TaskSource(Source[TaskJob]):
         self._ahead.keep(self._block_of(ready.rows))
         self._has_more = has_moved or ready.position is not None or len(ready.rows) > len(self._ahead.rows)
         self._expects_wakeups = has_moved or bool(self._subqueues.pending)
-        self._ahead.rows = yield from self._changes.without_misplaced(self._ahead.take(len(self._ahead.rows)))
+        block = self._ahead.take(len(self._ahead.rows))
+        self._ahead.rows = yield from self._changes.without_misplaced(block)
+        self._expects_wakeups |= len(self._ahead.rows) < len(block)
         self._conditions = [*ready.conditions, *self._further][:CONDITIONS_MAX]
         self.is_drained = not (ready.rows or self._expects_wakeups)
 

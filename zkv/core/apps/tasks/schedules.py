@@ -13,6 +13,7 @@ from zkv.core.apps.queues.source import OUTAGE_PAUSE_S, Report
 from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.apps.tasks.cluster_time import ClusterTime
 from zkv.core.apps.tasks.cron import last_tick_ms, next_tick_ms
+from zkv.core.apps.tasks.holds import is_held
 from zkv.core.apps.tasks.inventory import drop_schedule, stored_schedules
 from zkv.core.apps.tasks.jobs import new_tick_job
 from zkv.core.apps.tasks.of_tenants.ticks import Tick
@@ -27,7 +28,7 @@ from zkv.errors import Conflict, OutOfDiskSpace, QuotaExceeded, Unavailable, Zkv
 
 _PAUSE_MS_MAX: Final = 30_000  # a worker notices within this time that a schedule or a clock has changed
 _AHEAD_MS_MAX: Final = 3_600_000  # if a schedule is served further into the future, the cluster had a wrong date
-_FULL_PAUSE_MS: Final = 1_000
+_POSTPONED_MS: Final = 1_000  # for a tick in a full table, or in an app that holds its jobs
 _FORMER_MAX: Final = 8
 _NO_TICK: Final = tasks.Schedule("", "", "")
 
@@ -106,6 +107,8 @@ class Schedules:
                 new = replace(own, served_ms=max(stored.served_ms, now_ms), former=former[-_FORMER_MAX:])
             elif (next_ms := _next_ms(stored, last)) > now_ms:
                 return next_ms
+            elif (yield from is_held(rows)):
+                return now_ms + _POSTPONED_MS
             else:
                 new, queue, job = replace(stored, served_ms=now_ms), last.queue, last.job
                 waits = (options.skip_if_unfinished or is_full) and not options.per_tenant
@@ -113,7 +116,7 @@ class Schedules:
                     tick_ms = last_tick_ms(own.cron, own.timezone, int(next_ms), now_ms)
                     queue, job = rows.queue, self._enqueue(transaction, options, tick_ms, now_ms, is_exempt=is_full)
                 elif not options.skip_if_unfinished:
-                    return now_ms + _FULL_PAUSE_MS  # the tick gets its job later, as after an outage
+                    return now_ms + _POSTPONED_MS  # the tick gets its job later, as after an outage
                 transaction.write(rows.table, Put(last_key, msgspec.msgpack.encode(replace(new, queue=queue, job=job))))
             transaction.write(rows.table, Put(key, msgspec.msgpack.encode(new)))
             with suppress(Conflict):

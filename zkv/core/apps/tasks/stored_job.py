@@ -6,6 +6,7 @@ from typing import Final, Literal, NamedTuple, cast
 
 from zkv.core.apps.queues.rows import Record
 from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks import holds
 from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.large_values.reads import get_header, read_range
@@ -79,10 +80,15 @@ class StoredJob:
     def status(self) -> Steps[JobStatus]:
         """Read the state of the job."""
         status, _ = yield from self.status_and_version()
-        return status
+        return (yield from self.with_hold(status))
+
+    def with_hold(self, status: JobStatus) -> Steps[JobStatus]:
+        """Call a queued job held if its tenant or its app holds it."""
+        is_held = status.state == "queued" and (self._is_held or (yield from holds.is_held(self._rows)))
+        return JobStatus("held") if is_held else status
 
     def status_and_version(self) -> Steps[tuple[JobStatus, int]]:
-        """Return the status, and the version of the body.
+        """Return the status without regard to a hold, and the version of the body.
 
         "queued" and "absent" rest on missing rows, so they count only if the body has not changed during the reads.
         """
@@ -93,7 +99,7 @@ class StoredJob:
             if status.state in ("queued", "absent"):
                 version = yield from self._body_version()
             if version == earlier:
-                return JobStatus("held") if self._is_held and status.state == "queued" else status, version
+                return status, version
 
     def cancel(self) -> Steps[bool]:
         """Keep a queued or delayed job from running, and free its id. Returns False for a job in any other state."""

@@ -7,6 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from zkv.core.apps.queues.held_job import dead_letter
@@ -83,12 +84,18 @@ def _delete(rows: TaskRows, spans: Sequence[Span], tenant_id: str) -> Steps[int]
 
 
 def write_copies(
-    app: str, name: str, tenant_id: str, saved: Sequence[tuple[bytes, bytes, int]], around: Surroundings
+    app: str,
+    name: str,
+    tenant_id: str,
+    saved: Sequence[tuple[bytes, bytes, int]],
+    around: Surroundings,
+    saved_ms: int = 0,
 ) -> Steps[None]:
     """Store the saved rows of any tenant's jobs for this one. Each has its key, its value, and its TTL in ms or 0.
 
     The rows can come in any order and in several calls, but each only once. A running job becomes ready, and a delay
     becomes a date. A result without its TTL is left out. Workers pass over the jobs until the tenant row has this ID.
+    `saved_ms` is the time of day of the backup, from which the windows of rates run on.
     """
     by_queue: dict[str, list[tuple[bytes, bytes, int]]] = {}
     for row in saved:
@@ -97,20 +104,24 @@ def write_copies(
         yield from open_to_tenants(TaskRows(app, queue))
         rows = TaskRows(app, queue, tenants.partition_of(app, name))
         times_ms = (yield from rows.now_ms()), around.wall_ms()
-        copy = partial(_copy, rows, name, tenant_id, times_ms)
+        copy = partial(_copy, rows, name, tenant_id, (*times_ms, saved_ms))
         batches = [rows.batch(*writes) for row in of_queue if (writes := copy(*row))]
         for first in range(0, len(batches), _COPIES_AT_A_TIME):
             yield from concurrently([*map(result_of, batches[first : first + _COPIES_AT_A_TIME])])
 
 
 def _copy(
-    rows: TaskRows, name: str, tenant_id: str, times_ms: tuple[int, int], key: bytes, value: bytes, ttl_ms: int
+    rows: TaskRows, name: str, tenant_id: str, times_ms: tuple[int, int, int], key: bytes, value: bytes, ttl_ms: int
 ) -> Sequence[AtomicOperation]:
     rest = key[len(queues.prefix_of(key)) :]
     kind, _, own = rest.partition(queues.DELIMITER)
     kind += queues.DELIMITER
     if kind in (tasks.VALUE, tasks.CANCELLED) and not ttl_ms:
         return []
+    queue_ms, wall_ms, saved_ms = times_ms
+    if kind == tasks.WINDOW:
+        new_key = rows.key(kind, tenant_id) + own[tenants.ID_DIGITS :]
+        return _window_copy(new_key, rows.decode(key, value, tasks.Window), ttl_ms, max(wall_ms - saved_ms, 0))
     if kind in (*_COPIED, tasks.CRON_JOB):
         key = rows.key(kind, tenant_id) + own[tenants.ID_DIGITS :]
         value = tenant_id.encode() + value[tenants.ID_DIGITS :] if kind == tasks.CRON_JOB else ops.value_bytes(value)
@@ -119,19 +130,26 @@ def _copy(
         return []
     old = rows.record((key, 0, value))
     if has_follow_up := old.follow_up is not None:
-        old = next_record(old, times_ms[1])
+        old = next_record(old, wall_ms)
     subqueue = old.subqueue and tenant_id + tasks.without_tenant(old.subqueue)
     record = replace(old, id=tenant_id + tasks.without_tenant(old.id), subqueue=subqueue, tenant=name)
     if kind == queues.DEAD:  # longer names leave less room for the traceback
         return [dead_letter(rows, record, record.note, record.time_ms, record.traceback)]
     if has_follow_up:
-        return _dated_copy(rows, record, rows.timed_key(0, old.id), *times_ms)
+        return _dated_copy(rows, record, rows.timed_key(0, old.id), queue_ms, wall_ms)
     if kind == queues.HELD:
         return rows.to_front(replace(record.uncharged(), worker="", time_ms=0, is_counted=False))
     if kind == queues.TIMED:
-        return _dated_copy(rows, record, rows.whole.start + rest, *times_ms)
+        return _dated_copy(rows, record, rows.whole.start + rest, queue_ms, wall_ms)
     place = own.partition(queues.DELIMITER)[2]
     return [Put(rows.line_of(record) + _COPIED_PLACE + place, record.encode()), *rows.wakeup(subqueue)]
+
+
+def _window_copy(key: bytes, window: tasks.Window, ttl_ms: int, age_ms: int) -> Sequence[AtomicOperation]:
+    """The times of `earlier` are those of another clock, so these starts count as if they were the last ones."""
+    left_ms = (ttl_ms or window.period_ms) - age_ms
+    whole = tasks.Window(window.period_ms, window.last + sum([jobs for _, jobs in window.earlier]), [])
+    return [PutWithTtl(key, msgspec.msgpack.encode(whole), left_ms)] if left_ms > 0 else []
 
 
 def _dated_copy(rows: TaskRows, record: Record, key: bytes, queue_ms: int, wall_ms: int) -> Sequence[AtomicOperation]:

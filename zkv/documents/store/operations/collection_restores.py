@@ -9,7 +9,8 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from zkv.core.formats import collection_ids, tenants
+from zkv.core.apps.tasks.of_tenants.successors import SavedMoment
+from zkv.core.formats import apps, collection_ids, tenants
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Put, PutIf
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES
@@ -81,12 +82,19 @@ class SavedTenant(NamedTuple):
     record: tenants.Record
     prefix: bytes
     collections: list[SavedCollection]
+    moment: SavedMoment
 
 
 class SavedCatalogue:
-    """The collections and tenants of a backup, from the rows of its table `documents` in any order."""
+    """The collections and tenants of a backup, from the rows of its table `documents` in any order.
 
-    def __init__(self) -> None:
+    The backup is from the time of day `created_s`. Unless it `is_whole`, it can omit all rows of the last ticks.
+    """
+
+    def __init__(self, created_s: int = 0, *, is_whole: bool = True) -> None:
+        self._created_s = created_s
+        self._is_whole = is_whole
+        self._ticks: dict[str, dict[bytes, bytes]] = {}  # the rows of the last ticks, by partition
         self._names: dict[bytes, dict[bytes, bytes]] = {}  # the name rows, by database and collection
         self._tenants: dict[tuple[str, str], bytes] = {}  # the tenant rows, by app and name
         self._indexes: dict[bytes, bytes] = {}
@@ -105,6 +113,8 @@ class SavedCatalogue:
                 self._garbage.append(key[len(k.CATALOGUE_GARBAGE) :])
             elif tenants.is_row_key(key):
                 self._tenants[tenants.named_by(key)] = value
+            elif apps.kind_of(key) == apps.LAST_TICK:
+                self._ticks.setdefault(apps.partition_of(key), {})[key] = value
 
     def _add_row_of_collection(self, key: bytes, value: bytes) -> None:
         collection_id, rest = k.collection_id_of(key), key.partition(k.SLASH)[2]
@@ -153,9 +163,11 @@ class SavedCatalogue:
         if (app, name) not in self._tenants:
             raise _missing(f"tenant {name!r} of app {app}", [*map(repr, self.tenants_of(app))])
         record = tenants.decode_record(self._tenants[app, name])
-        prefix = tenants.data_prefix(tenants.partition_of(app, name), record.id)
+        partition = tenants.partition_of(app, name)
+        prefix = tenants.data_prefix(partition, record.id)
+        moment = SavedMoment(self._created_s * 1_000, self._ticks.get(partition, {} if self._is_whole else None))
         names, _ = self.names_in(tenants.database_of(app, name))
-        return SavedTenant(app, name, record, prefix, [*map(self.find, names)])
+        return SavedTenant(app, name, record, prefix, [*map(self.find, names)], moment)
 
 
 def _missing(what: str, names: list[str]) -> InvalidRequest:

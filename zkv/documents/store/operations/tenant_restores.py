@@ -11,6 +11,7 @@ from typing import Final, NamedTuple, cast
 
 from zkv.core.apps.queues.settings import Surroundings
 from zkv.core.apps.tasks import tenant_jobs
+from zkv.core.apps.tasks.of_tenants.successors import Successor
 from zkv.core.apps.tenants import directory
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.steps import Pause
@@ -99,7 +100,8 @@ class TenantRestore:
 
     def write_jobs(self, rows: Sequence[tuple[bytes, bytes, int]]) -> Steps[None]:
         """Write saved rows of the tenant's jobs, each with its TTL or 0. No worker takes them before the switch."""
-        return tenant_jobs.write_copies(self.target.app, self.target.name, self._id, rows, self._loading.around)
+        app, around = self.target.app, self._loading.around
+        return tenant_jobs.write_copies(app, self.target.name, self._id, rows, around, self.saved.moment.wall_ms)
 
     def finish(self, *, replaces: bool, holds_jobs: bool | None = None) -> Steps[bool]:
         """Commit the switch, and return whether the tenant holds its jobs. By default, only a copy does.
@@ -121,7 +123,8 @@ class TenantRestore:
                 raise exists_already(self.target.app, self.target.name)
             holds = self.saved.record.holds_jobs or (self._is_copy(present) if holds_jobs is None else holds_jobs)
             record = tenants.Record(self._id, self.saved.record.created_ms, holds)
-            if (yield from switch(self.target, present, record, names, also)):
+            ticks = yield from self._take_over(present)
+            if (yield from switch(self.target, present, record, names, [*also, *ticks])):
                 break
         with suppress(ZkvError):  # the tenant is restored, and workers do both by themselves
             if not holds:
@@ -129,6 +132,14 @@ class TenantRestore:
             if present is not None:
                 yield from self._delete(tenants.decode_record(present.value).id)
         return holds
+
+    def _take_over(self, present: Row | None) -> Steps[list[AtomicOperation]]:
+        """If the tenant replaces itself, copy its rate limits, and return the operations for its undone ticks."""
+        if present is None or self._is_copy(present):
+            return []
+        successor = Successor(self.target, self._id, self.saved.moment, self._loading.around)
+        yield from successor.take_windows(tenants.decode_record(present.value).id)
+        return (yield from successor.undone_ticks())
 
     def _is_copy(self, present: Row | None) -> bool:
         """A restore keeps the time of creation. So that time shows whether the present tenant is the saved one."""

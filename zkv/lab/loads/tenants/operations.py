@@ -22,6 +22,7 @@ from zkv.lab.loads.driver import Unanswered
 from zkv.lab.loads.load import WrongReply, persist
 from zkv.lab.loads.tenants.billing import Records
 from zkv.lab.loads.tenants.model import HOLDS_JOBS, YES, Copied, Dropped, Wrote
+from zkv.net import machine
 
 T = TypeVar("T")
 _SILENT_SHARE: Final = 0.3  # of the restores; they lose their lease before the switch
@@ -61,7 +62,7 @@ class Operator:
         except SnapshotGone as error:  # a node has restarted
             raise Unanswered(str(error), "none") from error
         await asyncio.sleep(rng.choice(_PAUSES_S))
-        catalogue = SavedCatalogue()
+        catalogue = SavedCatalogue(int(machine.wall_s()))
         catalogue.add([(row.key, row.value) for row in rows])
         loading = self._store.loading(self._app, surroundings())
         self._loadings.append(loading)

@@ -14,7 +14,7 @@ from zkv.core.apps.queues.source import Exchanged, Parts, Plan
 from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.apps.tasks.held import TaskJob
 from zkv.core.apps.tasks.of_tenants.shares import Division, TenantShares
-from zkv.core.apps.tasks.pauses import open_to_tenants
+from zkv.core.apps.tasks.pauses import obey_hold, open_to_tenants
 from zkv.core.apps.tasks.queue_source import Offer, TaskSource
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.steps import Steps
@@ -94,6 +94,7 @@ class PartitionTurns:
         now_ms, was_open = self._around.now_ms(), self._opened_ms > -inf
         if now_ms >= self._opened_ms + _OPEN_AGAIN_MS:
             try:
+                yield from obey_hold(self._rows)
                 yield from open_to_tenants(self._rows)
             except ZkvError as error:
                 _part(self.first, parts).errors.append((self.first.name, error))

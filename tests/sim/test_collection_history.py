@@ -88,7 +88,6 @@ def test_thousand_busy_tenants_add_no_work_to_a_watcher_or_a_refresh(shop: Follo
 
     cost([])
     alone, beside = cost([]), cost([document(one) for one in range(1_001) if one != OWN])
-    print(f"alone: {dict(alone)}; beside 1,000 busy tenants: {dict(beside)}")
     assert beside == alone
     work.clear()
     assert len(shop.keys_after(collection(OWN), untimed, times=False)) == work["changes"] == 6
@@ -119,7 +118,6 @@ def test_thousand_idle_watchers_are_not_woken_and_cause_no_entry(shop: FollowedT
     shop.pass_s(3)
     ends = shop.log_ends()
     shop.processes.wait_for(watching)
-    print(f"1,000 idle watchers in 10 s: {dict(work)}")
     assert (work, shop.log_ends()) == ({"requests": 1_000, "looks": 2_000}, ends)
 
 

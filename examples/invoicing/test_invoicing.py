@@ -1,8 +1,10 @@
 """Tests of the service. The fixture `zkv_client` comes with zkv, and begins each test without tenants."""
 
 import asyncio
+import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 from uuid import uuid4
 
 import pytest
@@ -76,6 +78,25 @@ def test_total_and_report_show_each_change(web: TestClient) -> None:
     web.put(f"{path}/payment", headers=ACME).raise_for_status()
     assert web.get("/total", headers=ACME).json() == 100
     assert web.get("/report", headers=ACME).json() == {"bob@example.org": 100}
+
+
+def live_events(web: TestClient, user: dict[str, str], after: str = "") -> tuple[list[tuple[str, Any]], str]:
+    """Read one response of the live list. Return its events with their data, and the last id."""
+    text = web.get("/live", headers=user | {"Last-Event-ID": after}).text
+    events = [dict(line.split(": ", 1) for line in one.splitlines()) for one in text.split("\n\n") if one]
+    return [(one["event"], json.loads(one["data"])) for one in events if one["event"] != "idle"], events[-1]["id"]
+
+
+def test_live_list_continues_with_the_changes_of_its_tenant(web: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("invoicing.IDLE_S", 0.1)
+    events, token = live_events(web, ACME)
+    assert events == [("list", [])]
+    issue(web, GLOBEX)
+    web.put(f"{issue(web, ACME)}/payment", headers=ACME).raise_for_status()
+    monkeypatch.setattr("invoicing.IDLE_S", 1)
+    events, token = live_events(web, ACME, token)
+    assert [(name, invoice["is_paid"]) for name, invoice in events] == [("insert", False), ("update", True)]
+    assert live_events(web, GLOBEX, token) == ([("reset", None)], "")
 
 
 def test_report_over_all_tenants(web: TestClient) -> None:

@@ -228,3 +228,20 @@ def test_the_rights_on_an_app_suffice_for_the_placements_of_its_collections(clus
         assert reader.collection("imported", per_tenant=True).count_documents({}) == 1
         with pytest.raises(zkv.InvalidRequest, match="is per_tenant"):
             reader.collection("tickets").count_documents({})
+
+
+@pytest.mark.parametrize("per_tenant", [False, True])
+def test_the_right_to_read_an_app_suffices_to_watch(cluster: Cluster, shop: zkv.App, per_tenant: bool) -> None:
+    shop.tenants.create("acme")
+    name, reader = f"watched {per_tenant}", zkv.App("shop", target(cluster, "rita"), timeout_s=30)
+    written, watched = (app.collection(name, per_tenant=per_tenant) for app in (shop, reader))
+    with reader.client, shop.tenant("acme"):
+        early = watched.watch(timeout_s=30)
+        written.insert_many([{"_id": 1}, {"_id": 2}])
+        written.create_index("place")
+        assert next(watched.watch(after=next(early).token, timeout_s=30)).id == next(early).id == 2
+        written.drop()
+        with pytest.raises(zkv.HistoryGone):
+            next(early)
+        with pytest.raises(zkv.AccessDeniedError):
+            reader.client.documents(TWIN).secrets.watch()

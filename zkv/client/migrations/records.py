@@ -7,9 +7,10 @@ from typing import Any
 from zkv.client.migrations.report import MigrationFinding, MigrationReport
 from zkv.client.models.methods import Declaration
 from zkv.client.models.neighbours import conflict_of
-from zkv.client.models.records import STOP_OLD_RELEASE, TAG, UNSETTLED, recorded_tag, sibling
+from zkv.client.models.records import STOP_OLD_RELEASE, UNSETTLED, sibling
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import DocumentError
+from zkv.documents.store.changes.former_kinds import TAG, recorded_tag
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, ModelRecord, Namespace

@@ -22,20 +22,15 @@ from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.outlines import outline_of
 from zkv.client.models.shapes import Field, Refused, Shape, fields_in
 from zkv.documents.store.catalogue.outlines import Outline
+from zkv.documents.store.changes.former_kinds import TAG, recorded_tag
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import ModelRecord
 
 Records = frozenset[ModelRecord]
-TAG: Final = "tag"
 UNSETTLED: Final = "alias"
 STOP_OLD_RELEASE: Final = "stop the old release, and run `zkv migrate --old-release-stopped`"
 _NAME: Final = "name"
 _PLACES_MAX: Final = 16  # at which the names of one nested model are recorded; a model can contain itself
-
-
-def recorded_tag(records: Records) -> str | None:
-    """Return the tag of a collection, if it has one."""
-    return next((name for what, _, name in records if what == TAG), None)
 
 
 class ModelRecords:

@@ -7,6 +7,7 @@ from zkv.backup.points.recording import record_point
 from zkv.core.client.transactions.shard_calls import ShardCall, ShardCalls
 from zkv.core.shard.read_views.messages import ResumeWrites, SnapshotPage
 from zkv.errors import SnapshotGone, Unavailable
+from zkv.lab.sim.environment.world import MS
 from zkv.lab.sim.processes.operation import SimOperation
 
 pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
@@ -33,7 +34,7 @@ def test_point_does_not_wait_for_a_lost_node(unanswered: type, returns: bool, mo
     site.until(lambda: bool(asked))
     (lost := next(node for node in site.cluster.nodes if node.name == asked[0])).kill()
     if returns:
-        lost.start()
+        site.world.after(500 * MS, lost.start)
     try:
         site.until(lambda: not operation.is_running)
         point = operation.result

@@ -13,6 +13,7 @@ from tests.cluster.waits import wait_until
 from zkv.backup.locations import open_location
 from zkv.backup.points import chain_scrubber, follower
 from zkv.backup.points.timeline import NO_PARENT, Timeline, shown_time
+from zkv.backup.restorable import Choice
 from zkv.backup.retention import Policy, prune
 from zkv.cli.cluster.status import load_whole_state
 from zkv.cli.main import run
@@ -147,6 +148,7 @@ def accepts(sites, monkeypatch):
     def restore(*words):
         with monkeypatch.context() as patch, suppress(AcceptedError):
             patch.setattr("zkv.cli.options.connected", connect)
+            patch.setattr(Choice, "require_no_later_point", lambda *arguments: None)  # as if the chosen file were named
             assert run(["restore", *words, "--address", sites[0].address]) != 0
             return False
         return True

@@ -11,10 +11,10 @@ from tests.core.client.large_commits import ROWS, TABLE
 from zkv.core.client import operations as op
 from zkv.core.client.read_views.verification import Verification
 from zkv.core.client.request import AdminRequest
-from zkv.core.client.transactions.snapshot_requests import SnapshotRequest, TableReader
+from zkv.core.client.transactions.snapshot_requests import DirectRequest, SnapshotRequest, TableReader
 from zkv.core.shard.commands import Put
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.errors import Conflict
+from zkv.errors import Conflict, SnapshotGone
 from zkv.lab.links import HostLink
 from zkv.lab.sim.environment.world import MS, SECOND
 
@@ -82,6 +82,20 @@ def test_backup_pauses_writes_for_one_round_trip_and_outlasts_a_leader(client_ms
     assert snapshot.with_spares == {pin.info.shard for pin in pins}
     next(node for node in site.cluster.nodes if node.name == pins[0].node).kill()
     assert site.read(snapshot).items() > ROWS.items()
+
+
+def test_direct_read_skips_a_follower_that_may_have_pinned_another_state() -> None:
+    site = Distant()
+    site.move(600, 0)
+    snapshot = site.ask(SnapshotRequest([TABLE], wants_spares=True))
+    pin = snapshot.tables[TABLE][1][0]
+    shared = site.other.router._read_views._kept[snapshot.number].spares.shards[pin.info.shard]
+    assert site.ask(DirectRequest(snapshot.number, pin, [min(ROWS)])).rows
+    shared.spare_states = dict.fromkeys(shared.nodes[1:], shared.state._replace(entry=0))
+    leader = next(node for node in site.cluster.nodes if node.name == pin.node)
+    leader.kill()
+    leader.start()
+    assert isinstance(site.ask(DirectRequest(snapshot.number, pin, [min(ROWS)])), SnapshotGone)
 
 
 @LAYOUTS

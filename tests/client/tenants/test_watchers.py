@@ -199,5 +199,5 @@ def test_a_thousand_idle_watchers_cost_little(app):
         return share
 
     share = asyncio.run(main())
-    print(f"1,000 idle watchers take {share:.1%} of a core")
+    print(f"1,000 idle watchers take {share:.1%} of a core")  # noqa: T201
     assert share < 0.2

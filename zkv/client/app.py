@@ -1,6 +1,6 @@
 """The app of a blocking program. `zkv.core.formats.apps` describes its keys."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar, Unpack, overload
@@ -41,6 +41,7 @@ if TYPE_CHECKING:  # bson is loaded at the first use
     from zkv.client.models.blocking import TypedCollection
     from zkv.client.models.indexes import Indexes
     from zkv.client.models.values import Times
+    from zkv.client.reports.blocking import Report
 
 H = TypeVar("H", bound=Hook)
 P = ParamSpec("P")
@@ -304,6 +305,65 @@ class App:
             return cached
 
         return decorate
+
+    @overload
+    def sql(
+        self,
+        query: str,
+        values: Sequence[object] | Mapping[str, object] = (),
+        *,
+        into: None = None,
+        all_tenants: bool = False,
+        timeout_s: Duration | None = None,
+    ) -> "Report[dict[str, Any]]": ...
+    @overload
+    def sql(
+        self,
+        query: str,
+        values: Sequence[object] | Mapping[str, object] = (),
+        *,
+        into: type[T],
+        all_tenants: bool = False,
+        timeout_s: Duration | None = None,
+    ) -> "Report[T]": ...
+    def sql(
+        self,
+        query: str,
+        values: Sequence[object] | Mapping[str, object] = (),
+        *,
+        into: type[Any] | None = None,
+        all_tenants: bool = False,
+        timeout_s: Duration | None = None,
+    ) -> "Report[Any]":
+        """Return a report: one query in DuckDB's SQL, in which each declared collection is a table.
+
+        It runs in this process, on a copy that follows the changes, and needs the extra `sql`. It sees each commit that
+        was acknowledged before it began, and all tables at one moment. In a tenant's block, a table that is
+        `per_tenant` has only that tenant's documents. The query is code: pass what users enter as `values`.
+
+        - `values`: a list for the parameters `?`, or a dict for those such as `$name`.
+        - `into`: a model for each row, instead of a dict.
+        - `all_tenants`: read all tenants, also in a block. Their tables get the column `tenant`, and the table
+          `tenants` has the columns `tenant` and `held`, which is true for a restored copy that holds its jobs.
+        - `timeout_s` bounds one run with its loading. The next run goes on with what is loaded.
+
+        Raises InvalidRequest for a query that does more than read these tables, and in the function of a transaction.
+        A run raises CodecError for a stored value that does not fit its column.
+        """
+        from zkv.client.reports.blocking import Report
+        from zkv.client.reports.requests import ReportRequest
+
+        request = ReportRequest(
+            self._name,
+            self._connection,
+            self._declared,
+            query,
+            values,
+            into,
+            all_tenants=all_tenants,
+            timeout_s=timeout_s,
+        )
+        return Report(request)
 
     def transact(self, run: Callable[[Transaction], T], *, timeout_s: Duration | None = None) -> T:
         """Call `run(txn)` and commit, as `Client.transact` does. The app's handles join it by `within(txn)`."""

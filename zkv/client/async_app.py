@@ -1,6 +1,6 @@
 """The app of an asyncio program."""
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, Self, TypeVar, Unpack, overload
@@ -43,6 +43,7 @@ if TYPE_CHECKING:  # bson is loaded at the first use
     from zkv.client.models.aio import AsyncTypedCollection
     from zkv.client.models.indexes import Indexes
     from zkv.client.models.values import Times
+    from zkv.client.reports.aio import AsyncReport
 
 H = TypeVar("H", bound=Hook)
 P = ParamSpec("P")
@@ -243,6 +244,50 @@ class AsyncApp:
             return cached
 
         return decorate
+
+    @overload
+    def sql(
+        self,
+        query: str,
+        values: Sequence[object] | Mapping[str, object] = (),
+        *,
+        into: None = None,
+        all_tenants: bool = False,
+        timeout_s: Duration | None = None,
+    ) -> "AsyncReport[dict[str, Any]]": ...
+    @overload
+    def sql(
+        self,
+        query: str,
+        values: Sequence[object] | Mapping[str, object] = (),
+        *,
+        into: type[T],
+        all_tenants: bool = False,
+        timeout_s: Duration | None = None,
+    ) -> "AsyncReport[T]": ...
+    def sql(
+        self,
+        query: str,
+        values: Sequence[object] | Mapping[str, object] = (),
+        *,
+        into: type[Any] | None = None,
+        all_tenants: bool = False,
+        timeout_s: Duration | None = None,
+    ) -> "AsyncReport[Any]":
+        from zkv.client.reports.aio import AsyncReport
+        from zkv.client.reports.requests import ReportRequest
+
+        request = ReportRequest(
+            self._name,
+            self._connection,
+            self._declared,
+            query,
+            values,
+            into,
+            all_tenants=all_tenants,
+            timeout_s=timeout_s,
+        )
+        return AsyncReport(request)
 
     @in_tenants_of_call
     async def transact(

@@ -61,13 +61,12 @@ def require_exact(connection: "DuckDBPyConnection", query: str, values: Values =
 
     It does so where a sum or product, which has all 38 digits, must share a type with a value of a larger scale.
     """
-    for node in _nodes(_bound(connection, query, values)[1]):
-        if node.get("type") == "OPERATOR_CAST":
-            for old, new in zip(_decimals(node["arguments"]), _decimals(node["return_type"]), strict=False):
-                if new["width"] == DECIMAL_DIGITS_MAX and new["scale"] < old["scale"]:
-                    what = f"DuckDB would round a decimal of the report from {old['scale']} to {new['scale']} places"
-                    advice = f"use `round`, or cast the value beside it to DECIMAL(38, {old['scale']})"
-                    raise InvalidRequest(what, advice=advice)
+    for cast in [node for node in _nodes(_bound(connection, query, values)[1]) if node.get("type") == "OPERATOR_CAST"]:
+        for old, new in zip(_decimals(cast["arguments"]), _decimals(cast["return_type"]), strict=False):
+            if new["width"] == DECIMAL_DIGITS_MAX and new["scale"] < old["scale"]:
+                what = f"DuckDB would round a decimal of the report from {old['scale']} to {new['scale']} places"
+                advice = f"use `round`, or cast the value beside it to DECIMAL(38, {old['scale']})"
+                raise InvalidRequest(what, advice=advice)
 
 
 def _decimals(kind: object) -> Iterator[Node]:

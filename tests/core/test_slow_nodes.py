@@ -12,7 +12,7 @@ NORMAL = NodeSpeed(loop_delay_ms=0.5, flush_ms=1.0, round_trip_ms=0.4)
     [
         (NORMAL._replace(loop_delay_ms=20.0), "cpu"),
         (NORMAL._replace(flush_ms=5.0), "disk"),
-        (NORMAL._replace(round_trip_ms=10.0), "network"),
+        (NORMAL._replace(round_trip_ms=12.0), "network"),
         (NodeSpeed(20.0, 20.0, 20.0), "cpu"),
     ],
 )
@@ -28,6 +28,11 @@ def test_equally_slow_nodes_are_not_marked() -> None:
 
 def test_small_differences_are_not_marked() -> None:
     assert find_slow_nodes({"n1": NORMAL, "n2": NodeSpeed(1.9, 3.0, 2.0), "n3": NORMAL}) == {}
+
+
+def test_a_round_trip_of_a_few_milliseconds_is_not_slow() -> None:
+    near = NORMAL._replace(round_trip_ms=0.2)
+    assert find_slow_nodes({"n1": near, "n2": near._replace(round_trip_ms=3.0), "n3": near}) == {}
 
 
 def test_nodes_without_measurements_are_ignored() -> None:

@@ -71,6 +71,27 @@ def test_wrong_documents_are_refused(text: str) -> None:
         parsed(text)
 
 
+def test_texts_can_have_single_quotes() -> None:
+    typed = parsed(r"""{'a b': 'x: "y", it\'s \\', c: "it's", d: ['', 'UUID("z")\n']}""")
+    assert typed == {"a b": 'x: "y", it\'s \\', "c": "it's", "d": ["", 'UUID("z")\n']}
+
+
+@pytest.mark.parametrize(
+    ("text", "what"),
+    [
+        ("1003", "without the name of its field"),
+        ("acme", "from `acme` on"),
+        ("{name: /^A/}", r"from `/\^A/}` on"),
+        ("{name: 'Ada}", "from `'Ada}` on"),
+        ("{name: 1", "ends too early"),
+    ],
+)
+def test_a_wrong_filter_is_told_what_to_write(text: str, what: str) -> None:
+    with pytest.raises(InvalidRequest, match=what) as raised:
+        parsed(text)
+    assert "{_id: 1003}" in raised.value.advice
+
+
 def test_depth_is_checked_before_anything_is_encoded(monkeypatch: pytest.MonkeyPatch) -> None:
     deepest = '{"a": ' * 100 + '{"$date": {"$numberLong": "5"}}' + "}" * 100
     assert "a" in parsed(deepest)

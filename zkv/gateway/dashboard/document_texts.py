@@ -25,6 +25,8 @@ from zkv.gateway.dashboard.texts import INVISIBLE
 _INVISIBLE: Final = re.compile(f"[{INVISIBLE}]")
 _LINE_CHARACTERS: Final = 72  # a shorter part stays in one line
 _TYPE_LEVELS: Final = 3  # that Extended JSON can need for one value, as in {$dbPointer: {$id: {$oid: ...}}}
+_QUOTED_CHARACTERS: Final = 24  # of a text, in an error
+_ADVICE: Final = 'write fields and their values, such as {_id: 1003} or {name: "Ada", city: {$regex: "^Ber"}}'
 _INVALID: Final = (ValueError, TypeError, LookupError, ArithmeticError, AttributeError, RecursionError, BSONError)
 
 
@@ -54,10 +56,14 @@ def edited(content: bytes, text: str) -> bytes:
 def _merged(stored: Document | None, text: str) -> Document:
     try:
         document = _kept(stored, _shallow(json.loads(from_shell(text), object_pairs_hook=_without_repetitions)))
+    except json.JSONDecodeError as error:
+        rest = " ".join(error.doc[error.pos : error.pos + _QUOTED_CHARACTERS].split())
+        what = f"the text cannot be read from `{rest}` on" if rest else "the text ends too early"
+        raise InvalidRequest(what, advice=_ADVICE) from None
     except _INVALID as error:
         raise InvalidRequest(f"this is no valid Extended JSON: {error}", advice="correct the text") from error
     if not isinstance(document, dict):
-        raise InvalidRequest("this is no JSON object", advice='write it as {"name": "value"}')
+        raise InvalidRequest("the text is a value without the name of its field", advice=_ADVICE)
     return document
 
 

@@ -25,8 +25,11 @@ _IN_SHELL: Final = re.compile(
     rf"(?P<function>UUID|{'|'.join(_KEYS)})"
     rf"\(\s*+(?:(?P<string>{_STRING})|'(?P<single_quoted>[\w .:+-]++)'|(?P<number>-?[\d.]++))\s*+\)"
     rf"|{_STRING}?"
+    r"|'(?P<in_single_quotes>(?:[^'\\]|\\.)*+)(?P<closed>')?"
     r"|(?<![\w$.])(?P<name>[A-Za-z_$][\w$.]*+)(?=\s*+:)"
 )
+_QUOTE_OR_ESCAPE: Final = re.compile(r'"|\\.')
+_REQUOTED: Final = {'"': r"\"", r"\'": "'"}
 _IN_JSON: Final = re.compile(
     rf'\{{"(?P<key>{"|".join(map(re.escape, _FUNCTIONS))})": "(?P<argument>[\w.:+-]++)"\}}'
     r'|\{"\$date": \{"\$numberLong": "(?P<before_1970_ms>-\d++)"\}\}'
@@ -41,7 +44,7 @@ def to_shell(text: str) -> str:
 
 
 def from_shell(text: str) -> str:
-    """Replace calls by Extended JSON, and quote names. Raises the parser's error for an invalid UUID or date."""
+    """Replace calls and single quotes by Extended JSON, and quote names. Raises for an invalid UUID or date."""
     return _IN_SHELL.sub(_as_json, text)
 
 
@@ -68,6 +71,8 @@ def _as_json(found: re.Match[str]) -> str:
             raise ValueError(f"{found['function']} takes a text in quotes")
         argument = found["single_quoted"] or found["number"] or json.loads(found["string"])
         return _json_of_call(found["function"], argument)
+    if found["closed"]:
+        return '"' + _QUOTE_OR_ESCAPE.sub(lambda one: _REQUOTED.get(one[0], one[0]), found["in_single_quotes"]) + '"'
     return f'"{found["name"]}"' if found["name"] else found[0]
 
 

@@ -41,6 +41,7 @@ _CONSOLE_S = 10
 _CONSOLE_PATHS = (
     "/metrics",
     *(f"/v1/console/{name}" for name in ("history", "hot-keys", "load", "events", "dead-counts", "sources", "apps")),
+    "/v1/console/collections",
     "/v1/console/tenants?source=documents.service.*",
     "/v1/console/jobs?source=documents.service.*&queue=tasks:default",
     "/v1/console/items?kind=redis&source=0",

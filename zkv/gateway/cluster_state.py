@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 from weakref import WeakKeyDictionary
@@ -29,18 +28,20 @@ class _TaskSearch:
 
     def __init__(self) -> None:
         self._found: list[TaskProblem] = []
+        self._error = ""
         self._next_s = float("-inf")
 
-    async def problems(self, client: AsyncClient, state: ClusterState) -> list[TaskProblem]:
+    async def added_to(self, client: AsyncClient, state: ClusterState) -> ClusterState:
         if machine.monotonic_s() >= self._next_s:
             self._next_s = float("inf")
             await asyncio.wait([start(self._search(client, state))], timeout=_TASKS_WAIT_S)
-        return self._found
+        return replace(state, tasks=self._found, tasks_error=self._error)
 
     async def _search(self, client: AsyncClient, state: ClusterState) -> None:
         try:
-            with suppress(ZkvError):
-                self._found = await run_async(client.ask, find_task_problems(state), GATEWAYS_S)
+            self._found, self._error = await run_async(client.ask, find_task_problems(state), GATEWAYS_S), ""
+        except ZkvError as error:
+            self._error = error.what
         finally:
             self._next_s = machine.monotonic_s() + _TASKS_KEPT_S
 
@@ -60,10 +61,11 @@ async def read_cluster_state(
     state = await run_async(client.ask, with_gateways(state), GATEWAYS_S)
     unserved = _UNSERVED_TTL.setdefault(client, UnservedTtl())
     state = await run_async(client.ask, unserved.added_to(state, machine.monotonic_s()), GATEWAYS_S)
-    state = replace(state, tasks=await _TASK_SEARCHES.setdefault(client, _TaskSearch()).problems(client, state))
+    state = await _TASK_SEARCHES.setdefault(client, _TaskSearch()).added_to(client, state)
     reporter = REPORTERS.get(client)
     if reporter is None:
         return state
     own = Gateway(reporter.report())
     others = [one for one in state.gateways or () if one.report.name != own.report.name]
-    return replace(state, gateways=sorted([own, *others], key=lambda one: one.report.name))
+    gateways = sorted([own, *others], key=lambda one: one.report.name)
+    return replace(state, gateways=gateways, has_only_own_gateway=state.gateways is None)

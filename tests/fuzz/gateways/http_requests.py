@@ -72,6 +72,7 @@ _SAMPLES = (
         )
     ],
     Sample("GET", "/v1/console/collection", {"source": "shop.people"}),
+    Sample("GET", "/v1/console/collections", {"database": "shop:acme"}),
     Sample("GET", "/v1/console/events"),
     Sample("GET", "/v1/console/apps"),
     Sample("GET", "/v1/console/queues", {"source": "shop", "cursor": "f"}),

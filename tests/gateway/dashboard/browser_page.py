@@ -25,6 +25,11 @@ class Page:
         wait_until(lambda: self.all(selector, text), f"{selector} shows {text!r}", within_s=self._within_s)
         return self.all(selector, text)[0]
 
+    def texts(self, selector: str) -> list[str]:
+        """The present texts of the visible elements. It reads them in one step, so none is replaced meanwhile."""
+        script = "return [...document.querySelectorAll(arguments[0])].filter(one => one.checkVisibility()).map(one => one.textContent)"  # noqa: E501
+        return self.browser.execute_script(script, selector)
+
     def type(self, selector: str, keys: str) -> None:
         field = self.find(selector)
         field.clear()

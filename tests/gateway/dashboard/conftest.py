@@ -2,6 +2,7 @@
 
 import os
 import shutil
+from contextlib import contextmanager
 
 import pytest
 
@@ -10,6 +11,18 @@ OFFLINE = ("background-networking", "component-update", "sync", "quic", "gpu")
 
 @pytest.fixture
 def browser():
+    with _chromium() as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def shared_browser():
+    with _chromium() as started:
+        yield started
+
+
+@contextmanager
+def _chromium():
     webdriver, driver = pytest.importorskip("selenium.webdriver"), shutil.which("chromedriver")
     if driver is None:
         pytest.skip("needs chromedriver")

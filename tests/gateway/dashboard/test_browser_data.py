@@ -104,7 +104,7 @@ class Console(Page):
             self.type("#search", search + "\n")
             wait_until(lambda: "search=" in self.browser.current_url, "the search has begun")
             while self.find("#progress").text not in ("1 row", "1 key", "1 document"):
-                assert self.all("#progress.bad") + self.all("#progress", "Nothing") == []
+                assert self.all("#data .reading.missing") + self.all("#progress", "Nothing") == []
                 for more in self.all("#more", "More") if len(self.all("#items a")) < 2 else ():
                     more.click()
                 time.sleep(0.05)
@@ -227,6 +227,7 @@ def test_items_are_created(data: Data, browser: Any) -> None:
 def test_a_reader_cannot_edit(data: Data, browser: Any) -> None:
     data.redis.hset("read:cart", "owner", "ada")
     page = Console(browser, data, "reader")
+    page.find("#collections a")
     assert [link.text for link in page.all("#sources a")] == ["default", "database 0", "shop.people"]
     for source, search, name in [
         ("default", "user:0000007", "user"),
@@ -269,7 +270,7 @@ def test_patterns_find_rows_keys_and_fields(data: Data, browser: Any) -> None:
 
 def test_a_search_that_is_stopped_does_not_claim_that_nothing_matches(data: Data, browser: Any) -> None:
     page = Console(browser, data, "reader")
-    browser.execute_script("pager.begin(async () => ({items: [], cursor: 'further'}))")
+    browser.execute_script("pager.begin('', async () => ({items: [], cursor: 'further'}))")
     page.find("#progress", "The search has not reached the end.")
     page.find("#more", "More")
     page.type("#search", "absent:*\n")

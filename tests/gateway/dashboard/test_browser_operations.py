@@ -50,8 +50,8 @@ def test_queues_and_their_dead_letters(cluster: Cluster, browser: Any) -> None:
         assert mail.claim(timeout_s=60) is not None
         failed_at = {letter.id: letter.failed_at for letter in mail.dead_letters()}
         client.queue("payroll").put({})
-    own = [MARKUP, "shop-jobs", "2", "1", "1", "55"]
-    for user, queues in [("operator", [["payroll", "queues", "1", "0", "0", "0"], own]), ("shop", [own])]:
+    own = [MARKUP, "shop-jobs", "2", "", "1", "1", "55"]
+    for user, queues in [("operator", [["payroll", "queues", "1", "", "0", "0", "0"], own]), ("shop", [own])]:
         page = Page(browser, cluster.gateway().http_port, user)
         page.find("#to-queues").click()
         page.find("#queue-progress", f"{len(queues)} queue")

@@ -93,8 +93,8 @@ def test_the_history_has_the_mean_rates_of_an_hour() -> None:
     for at_s, reads in [(0, 500), (10, 600), (20, None), (30, 700), (40, 50)]:  # it is silent once, and restarts
         status = {"role": "node", "reads": reads, "latencies": {"read": {"p99_ms": 2.5}}}
         history.add({"node1": None if reads is None else status, "coordinator": {"role": "coordinator"}}, at_s)
-    assert history.points(50) == [(-40, 10, 0, 2.5, 0), (-10, 5, 0, 2.5, 0)]
-    assert history.points(3_620) == [(-3_580, 5, 0, 2.5, 0)]
+    assert history.points(50) == [(-40, 10, 0, 2.5, None), (-10, 5, 0, 2.5, None)]
+    assert history.points(3_620) == [(-3_580, 5, 0, 2.5, None)]
 
 
 @pytest.mark.parametrize("query", ["", "?source=shop"])

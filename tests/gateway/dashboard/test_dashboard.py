@@ -10,7 +10,7 @@ import pytest
 from tests.gateway.dashboard.large_cluster import statuses
 from tests.gateway.http.memory_gateway import MAP, MemoryGateway
 from zkv.errors import Unavailable
-from zkv.gateway.dashboard.page import page
+from zkv.gateway.dashboard.page import page, page_for
 from zkv.gateway.http.messages import Response
 
 
@@ -64,6 +64,12 @@ def test_browsers_run_only_the_script_of_the_page() -> None:
     assert (policy["default-src"], policy["connect-src"]) == ("'none'", "'self'")
 
 
+def test_the_page_has_its_user_as_text() -> None:
+    document = page_for("<b>", sees_cluster=False).body
+    assert b'<body class="">' in document
+    assert b">&lt;b&gt;</span>" in document
+
+
 def test_page_is_complete_and_sets_data_only_as_text() -> None:
     response: Response = page()
     document = response.body.decode()
@@ -73,4 +79,5 @@ def test_page_is_complete_and_sets_data_only_as_text() -> None:
     )
     assert set(re.findall(r"https?://[^\"'\s]+", document)) == {"http://www.w3.org/2000/svg"}
     used = set(re.findall(r'\$\("([\w-]+)"\)', document))
-    assert used == set(re.findall(r' id="([\w-]+)"', document))
+    only_named = {"overview", "to-overview", "queues", "selected", "tenant", "user"}  # by the style, or a list of pages
+    assert used | only_named == set(re.findall(r' id="([\w-]+)"', document))

@@ -27,7 +27,7 @@ HOLD_ANSWERS = """
 window.realFetch = fetch;
 window.fetch = async (url, post) => {
   const answer = await realFetch(url, post);
-  if (post) await new Promise(resolve => { window.release = () => { window.release = null; resolve(); return 1; }; });
+  if (post.body) await new Promise(done => { window.release = () => { window.release = null; done(); return 1; }; });
   return answer;
 };
 """

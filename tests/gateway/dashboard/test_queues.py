@@ -105,7 +105,7 @@ def test_dead_letters_come_in_pages() -> None:
     first, second = pages_of(gateway, "dead-letters", queue="mail")
     assert (len(first), [letter["name"] for letter in first + second]) == (50, [*ids, "foreign"])
     letter = {"name": ids[0], "attempts": 5, "error": "no\\x00\nroute", "body": f"mail/body/{ids[0]}"}
-    assert first[0] == {**letter, "task": "", "failed_at": None, "traceback": "", "seen": ANY}
+    assert first[0] == {**letter, "id": letter["name"], "task": "", "failed_at": None, "traceback": "", "seen": ANY}
     assert second[-1]["attempts"] is None
     assert get(gateway, "item", source="queues", name=first[0]["body"]).json["item"]["value"] == '{"to":"ada"}'
 

@@ -91,7 +91,7 @@ def test_the_page_shows_html_as_text_and_its_buttons_work(cluster: Cluster, brow
         for user, buttons in [("reader", 0), ("shop", 6)]:
             page = Page(browser, cluster.gateway().http_port, user)
             page.find("#to-overview").click()
-            page.find("#dead-counts li", "3 in tasks:default (app shop)").find_element("tag name", "a").click()
+            page.find("#dead-counts li", "3 dead in tasks:default (app shop)").find_element("tag name", "a").click()
             page.find("#letters .foot", "3 dead letters")
             assert len(page.all("#letters .actions button")) == buttons
         page.find("#queue-list tr[aria-current]", "app shop")

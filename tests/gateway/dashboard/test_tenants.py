@@ -86,7 +86,7 @@ def test_users_see_only_the_tenants_of_their_apps(cluster: Cluster, shop: zkv.Ap
     for user in "blog", "invoices":
         assert [send("tenants", user=user)["status"], send("tenant", user=user, name="busy")["status"]] == [403, 403]
     for user, may_write in {"shop": [True], "reader": [False], "blog": []}.items():
-        sources = send("sources", user=user, source=None, database="shop:busy")["sources"]
+        sources = send("collections", user=user, source=None, database="shop:busy")["sources"]
         assert [one["may_write"] for one in sources if one["source"] == "shop:busy.invoices"] == may_write
     wrong = [send("tenants", sort="any"), send("tenants", cursor="-1"), send("tenants", source="documents")]
     wrong += [send("tenant", name="\\xff"), send("tenant", name="nobody")]
@@ -210,7 +210,7 @@ def test_a_source_that_can_mean_two_tenants_is_refused(cluster: Cluster, shop: z
     dotted.insert_one({})
     try:
         (source,) = {one["source"] for one in send("tenant", name="busy")["collections"]} - {"shop:busy.invoices"}
-        listed = send("sources", source=None, database=source.partition(".")[0])["sources"]
+        listed = send("collections", source=None, database=source.partition(".")[0])["sources"]
         assert source in [one["source"] for one in listed]
         assert send("collection", source=source)["count"] == 1
         assert source in send("collection", source="shop:busy.com.notes")["advice"]

@@ -13,13 +13,13 @@ from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.formats.apps import app_of
 from zkv.core.formats.queues import DELIMITER
 from zkv.core.formats.tables import is_of_gateways
-from zkv.core.formats.tenant_spellings import combined, split, stored_database
+from zkv.core.formats.tenant_spellings import split, stored_database
 from zkv.core.formats.tenants import tenant_of
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS_TABLE
 from zkv.documents.store.operations.tenant_overview import namespaces_at
 from zkv.documents.store.operations.upkeep_duties import apps_with_tenants
-from zkv.errors import InvalidRequest, TooLarge, ZkvError
+from zkv.errors import InvalidRequest, TooLarge
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.caller import Caller
 from zkv.gateway.background import keep_running
@@ -28,6 +28,7 @@ from zkv.gateway.dashboard.documents import Documents
 from zkv.gateway.dashboard.history import History
 from zkv.gateway.dashboard.jobs import BulkChange, JobChange, Jobs, PauseChange
 from zkv.gateway.dashboard.mongo_commands import MongoCommands
+from zkv.gateway.dashboard.names import collection_names
 from zkv.gateway.dashboard.overview_stream import event
 from zkv.gateway.dashboard.queues import LetterChange, Queues, app_in, source_of
 from zkv.gateway.dashboard.recent_events import RecentEvents
@@ -102,13 +103,8 @@ class Console:
         get, read = partial(Route, "GET"), partial(Route, "GET", right=Right.READ)
         item = "/v1/console/item"
         return [
-            get(
-                "/v1/console/sources",
-                self.sources,
-                Needs.LOGIN,
-                "The tables, Redis databases and collections.",
-                query=("database",),
-            ),
+            get("/v1/console/sources", self.sources, Needs.LOGIN, "The tables and Redis databases."),
+            get("/v1/console/collections", self.collections, Needs.LOGIN, "The collections.", query=("database",)),
             get("/v1/console/hot-keys", self.hot_keys, Needs.LOGIN, "The most requested keys that the user may read."),
             get("/v1/console/history", self.history, Needs.READ_CLUSTER, "Rates and latencies of the last hour."),
             get("/v1/console/load", self.load, Needs.READ_CLUSTER, "The clients that cause the most load."),
@@ -129,7 +125,12 @@ class Console:
                 "Retry or discard a dead letter, unless it has changed since.",
                 query=("source", "queue"),
             ),
-            get("/v1/console/dead-counts", self.dead_counts, Needs.LOGIN, "The user's queues that have dead letters."),
+            get(
+                "/v1/console/dead-counts",
+                self.dead_counts,
+                Needs.LOGIN,
+                "The paused queues, and those with dead letters.",
+            ),
             read(
                 "/v1/console/tasks",
                 self.tasks,
@@ -186,10 +187,9 @@ class Console:
             await self._own_redis.stop()
 
     async def sources(self, call: Call) -> Response:
-        """List the tables, Redis databases and collections that the user may read, and say which the user may change.
+        """List the tables and Redis databases that the user may read, and say which the user may change.
 
-        `queue_tables` names the tables among them that can have work queues. The collections of a tenant are listed
-        only if the query names its `database`.
+        `queue_tables` names the tables among them that can have work queues.
         """
         shard_map = await current_map(call.open_cluster())
         tables = sorted([table.name for table in shard_map.tables])
@@ -204,20 +204,20 @@ class Console:
         queue_tables = [
             shown["source"] for shown in found if shown["kind"] == "rows" and shown["source"] in with_groups
         ]
-        problem = None
-        try:
-            found += await self._collections(call) if DOCUMENTS_TABLE in tables else []
-        except ZkvError as error:  # the other sources can be used all the same
-            problem = f"The collections cannot be listed: {error.what}"
-        user = {"user": call.user, "sees_cluster": call.may(Right.READ, CLUSTER)}
-        return _json({**user, "sources": found, "queue_tables": queue_tables, "problem": problem})
+        return _json({"sources": found, "queue_tables": queue_tables})
+
+    async def collections(self, call: Call) -> Response:
+        """List the collections as `sources` lists tables. Those of a tenant need its `database` in the query."""
+        has_table = any(table.name == DOCUMENTS_TABLE for table in (await current_map(call.open_cluster())).tables)
+        return _json({"sources": await self._collections(call) if has_table else []})
 
     async def hot_keys(self, call: Call) -> Response:
         """List the most requested keys of the last seconds that the user may read.
 
-        If the rights change during the request, the list is empty.
+        If the rights change during the request, the list is empty. `missing` names the nodes that have not answered.
         """
-        found, names = hot_keys.reported(await self.statuses.get()), dict[bytes, Namespace]()
+        statuses, nodes = await self.statuses.get(), (await self._client.shard_map()).nodes
+        found, names = hot_keys.reported(statuses), dict[bytes, Namespace]()
         rights = self._rights(call)
         if any(table == DOCUMENTS_TABLE for _, table, _ in found):
             steps = self._mongo.store.acting_for(rights).collections()
@@ -228,7 +228,10 @@ class Console:
         rules = self._access.rules
         shown = await hot_keys.readable(found, partial(call.may, Right.READ), names, self._client)
         is_valid = self._access.rules is rules and all(rights.may(Right.READ, one) for one in names.values())
-        return _json({"keys": shown if is_valid else []})
+        missing = [one.node for one in nodes if not statuses.get(one.node)]
+        if missing and not call.may(Right.READ, CLUSTER):
+            missing = ["some nodes"]
+        return _json({"keys": shown if is_valid else [], "missing": missing})
 
     def history(self, call: Call) -> Response:
         """Return the rates and latencies of the last hour. Each point is a list of the fields of `history.Point`."""
@@ -276,13 +279,13 @@ class Console:
         return _json({"name": change.name})
 
     async def dead_counts(self, call: Call) -> Response:
-        """List the queues with dead letters that the user may read. Unless `is_complete`, there can be further ones."""
+        """List the user's queues that are paused or have dead letters. Unless `is_complete`, there can be more."""
         tables, items = await self._all_queues.get(), []
         for found in tables:
             for queue in found.queues:
                 source = source_of(queue.app) if queue.app else found.table
-                if queue.counts.dead and _may_use(call, Right.READ, source):
-                    names = {"source": source, "queue": line_of(queue.name.encode())}
+                if (queue.counts.dead or queue.is_paused) and _may_use(call, Right.READ, source):
+                    names = {"source": source, "queue": line_of(queue.name.encode()), "is_paused": queue.is_paused}
                     items.append({**names, "dead": queue.counts.dead, "at_least": queue.at_least})
         return _json({"items": items, "is_complete": all(found.is_complete for found in tables)})
 
@@ -413,8 +416,7 @@ class Console:
                 namespace = Namespace(database, one["name"])
                 is_plain = one["type"] == "collection" and not one["options"].get("capped")
                 may_write = is_plain and rights.may(Right.WRITE, namespace)
-                source = line_of(combined(*namespace).encode())
-                found.append({"kind": "documents", "source": source, "may_write": may_write})
+                found.append(collection_names(namespace) | {"may_write": may_write})
         return found
 
     @cached_property

@@ -5,11 +5,13 @@ from collections.abc import AsyncGenerator
 from typing import Final
 
 from zkv.client.aio import AsyncClient
+from zkv.core.access.rules import CLUSTER, Right
+from zkv.core.formats.tables import is_of_gateways
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.errors import InvalidRequest, NoSuchTable, Unavailable, ZkvError
 from zkv.gateway.cluster_state import read_cluster_state
 from zkv.gateway.dashboard.overview_stream import Picture, ShardRows, event, picture_of, shard_event
-from zkv.gateway.dashboard.page import page
+from zkv.gateway.dashboard.page import page, page_for
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http.call import Call
 from zkv.gateway.http.error_responses import members, status_of
@@ -32,13 +34,12 @@ class Dashboard:
         self._client = client
         self._statuses = statuses
         self._commits = RecentCommits()
-        self._page = page()  # now, so that no request waits for the disk
+        page()  # now, so that no request waits for the disk
         self._picture = SharedResult(self._look, _AGE_S)
 
     def page(self, call: Call) -> Response:
         """Return the console's page."""
-        del call
-        return self._page
+        return page_for(call.user, sees_cluster=call.may(Right.READ, CLUSTER))
 
     async def events(self, call: Call) -> Response:
         """Stream the state of the cluster every two seconds, until the page is closed."""
@@ -64,6 +65,7 @@ class Dashboard:
             "leader": state.live.leader(shard),
             "replicas": [voter.node for voter in shard.membership.voters],
             "why": Explanations(state).key(key, table),
+            "has_rows": not is_of_gateways(table),
         }
         return Response(200, to_json(place))
 

@@ -30,8 +30,8 @@ class Point(NamedTuple):
     at_s: float
     reads_per_s: float
     writes_per_s: float
-    read_p99_ms: float
-    write_p99_ms: float
+    read_p99_ms: float | None
+    write_p99_ms: float | None
 
 
 class History:
@@ -61,7 +61,7 @@ class History:
         if pairs and now_s > self._last_s:
             reads = sum([_growth(before.reads, node.reads) for before, node in pairs]) / (now_s - self._last_s)
             writes = sum([_growth(before.writes, node.writes) for before, node in pairs]) / (now_s - self._last_s)
-            slowest = [max([_p99_ms(node, name) for node in nodes.values()]) for name in ("read", "write")]
+            slowest = [_highest_p99_ms(nodes, name) for name in ("read", "write")]
             self._points.append(Point(now_s, round(reads, 1), round(writes, 1), *slowest))
         self._last, self._last_s = nodes, now_s
         while self._points and self._points[0].at_s < now_s - limits.CONSOLE_HISTORY_S:
@@ -80,5 +80,7 @@ def _growth(before: int, now: int) -> int:
     return now - before if now >= before else now
 
 
-def _p99_ms(node: _Node, name: str) -> float:
-    return node.latencies.get(name, LatencySummary()).p99_ms or 0.0
+def _highest_p99_ms(nodes: Mapping[str, _Node], name: str) -> float | None:
+    """Returns None if no node has measured such a request."""
+    found = [node.latencies.get(name, LatencySummary()).p99_ms for node in nodes.values()]
+    return max([ms for ms in found if ms is not None], default=None)

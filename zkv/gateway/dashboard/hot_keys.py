@@ -8,7 +8,6 @@ import msgspec
 from zkv.client.aio import AsyncClient
 from zkv.core.client import operations as ops
 from zkv.core.formats.tables import is_of_gateways
-from zkv.core.formats.tenant_spellings import combined
 from zkv.core.node.stats.hot_keys import HotKey
 from zkv.documents.store.layout import keys
 from zkv.documents.store.layout.collection import Namespace
@@ -16,6 +15,7 @@ from zkv.documents.store.layout.exact_bson import only_id
 from zkv.documents.store.layout.piece_headers import is_header
 from zkv.gateway.dashboard.documents import named
 from zkv.gateway.dashboard.history import Answers
+from zkv.gateway.dashboard.names import collection_names
 from zkv.gateway.dashboard.sources import Shown
 from zkv.gateway.dashboard.texts import line_of
 from zkv.gateway.redis.model.keyspace_event_rows import key_of
@@ -68,4 +68,4 @@ async def _document(client: AsyncClient, key: bytes, namespace: Namespace | None
         return None
     is_small = isinstance(entry.value, bytes) and not is_header(entry.value)
     name: Shown = named(only_id(entry.value)) if is_small else {"label": "a large document"}
-    return {"kind": "documents", "source": line_of(combined(*namespace).encode()), **name}
+    return collection_names(namespace) | name

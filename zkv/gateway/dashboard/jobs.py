@@ -14,8 +14,11 @@ from zkv.core.apps.tasks.bulk import STATES_OF, Action, change_jobs
 from zkv.core.apps.tasks.listing import JobFilter, ListedJob, list_jobs
 from zkv.core.apps.tasks.of_tenants.whole_queue import across, choose, locate
 from zkv.core.apps.tasks.stored_job import StoredJob
+from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.steps import Steps
 from zkv.errors import ConditionFailed
+from zkv.gateway.dashboard.dead_letters import read_letter
+from zkv.gateway.dashboard.names import job_names
 from zkv.gateway.dashboard.sources import Shown
 from zkv.gateway.dashboard.texts import bytes_of, line_of, preview_of, text_of
 from zkv.net import machine
@@ -57,7 +60,10 @@ class Jobs:
         self._tenant = None if tenant is None else _name_in(tenant)
 
     async def page(self, cursor: str | None) -> Shown:
-        """Return the next jobs, and the states to which each action applies. A page with a cursor can be empty."""
+        """Return the next jobs, and the states to which each action applies. A page with a cursor can be empty.
+
+        A dead job also has the fields of its dead letter.
+        """
         items, cursor = await run_async(self._ask, self._next(cursor, _page_of))
         is_paused = await run_async(self._ask, pauses.is_paused(self._rows))
         return {"items": items, "cursor": cursor, "is_paused": is_paused, "states_of": STATES_OF}
@@ -94,13 +100,16 @@ class Jobs:
 
 def _page_of(part: TaskRows, chosen: JobFilter, cursor: str | None) -> _Batch[Shown]:
     page = yield from list_jobs(part, chosen, cursor, _PAGE_JOBS)
-    return [_listed(part, job) for job in page.jobs], page.cursor
+    dead = [job for job in page.jobs if job.state == "dead"]
+    letters = yield from concurrently([read_letter(part, job._stored_id) for job in dead])
+    by_id = {job._stored_id: letter for job, letter in zip(dead, letters, strict=True)}
+    return [_listed(part, job) | by_id.get(job._stored_id, {}) for job in page.jobs], page.cursor
 
 
 def _listed(rows: TaskRows, job: ListedJob) -> Shown:
     """An entry has only the beginning of the arguments. The page reads them from the row `body` on demand."""
     return {
-        "name": line_of(reference_of(job.id, job.tenant).encode()),
+        **job_names(reference_of(job.id, job.tenant)),
         "task": line_of(job.task.encode()),
         "state": job.state,
         "attempts": job.attempts,

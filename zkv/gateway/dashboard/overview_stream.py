@@ -10,16 +10,16 @@ from zkv.gateway.http import limits
 from zkv.monitoring.cluster_state import ClusterState, Row, ring_share, short_range
 from zkv.monitoring.explanations import Explanations
 from zkv.monitoring.problems import problems
+from zkv.monitoring.task_problems import task_problems
 from zkv.net import machine
 
 _TOTALS: Final = (
     "cluster",
-    "nodes_up",
-    "nodes_down",
     "tables",
     "shards",
     "keys",
     "keys_estimated",
+    "shards_not_counted",
     "disk_bytes",
     "memory_bytes",
     "reads_per_s",
@@ -28,6 +28,7 @@ _TOTALS: Final = (
 _NODE: Final = (
     "id",
     "state",
+    "answers",
     "address",
     "zone",
     "leaders",
@@ -56,7 +57,8 @@ class Picture(NamedTuple):
 
 def picture_of(state: ClusterState) -> Picture:
     """Build the overview's data: a summary of totals, warnings, processes and operators, and a row for each shard."""
-    warnings = problems(state)
+    old = {one.line for one in task_problems(state.tasks)} if state.tasks_error else set()
+    warnings = [f"at the last successful check, {line}" if line in old else line for line in problems(state)]
     if len(warnings) > limits.DASHBOARD_WARNINGS_MAX:
         warnings[limits.DASHBOARD_WARNINGS_MAX :] = ["there are more problems; `zkv status` lists all"]
     summary: Row = {
@@ -67,6 +69,7 @@ def picture_of(state: ClusterState) -> Picture:
         "nodes": [_selected(row, _NODE) | {"conditions": _conditions(state, row)} for row in state.node_rows()],
         "coordinators": state.coordinator_rows(),
         "gateways": state.gateway_rows(),
+        "has_all_gateways": state.gateways is not None and not state.has_only_own_gateway,
         "operators": state.operator_rows()[: limits.DASHBOARD_OPERATORS_MAX],
     }
     tables = sorted(state.map.tables.values(), key=lambda table: table.name)
@@ -109,6 +112,8 @@ def _conditions(state: ClusterState, row: Row) -> list[str]:
     """List what is unusual about a node, such as a full disk."""
     found = [str(row["duty"])] if row["duty"] != "serving" else []
     status = state.statuses.get(str(row["id"]))
+    if status is None and row["state"] == "up":
+        found.append("no answer")
     if status is not None and status.damage_found:
         found.append(f"findings of damage: {status.damage_found}")
     if status is not None and status.replicas_repaired:

@@ -7,15 +7,18 @@ const KINDS = {
 };
 const CHANGES_SHOWN = 100;
 const CHANGES_EVERY_MS = 250; // a fast stream must not fill the page more often
+const CHANGES_QUIET_MS = 5_000; // a stream without changes sends an empty list at this interval
 
-let sources = [];
+let tables = []; // and Redis databases
+let collections = [];
+let dataQuery = null; // of the page's address
 let place = {}; // what is shown: `source`, `search`, `name`
-let shownHash = null;
 let feed = null;
-let collectionRequests = 0;
 
-const findSource = (kind, name) => sources.find(one => one.kind === kind && one.source === name);
+const findSource = (kind, name) => [...tables, ...collections].find(one => one.kind === kind && one.source === name);
+const namesShownItem = query => query.get("name") === place.name && query.get("source") === place.source?.source && query.get("kind") === place.source.kind;
 
+const tablesPart = new Part([$("tables")]), collectionsPart = new Part([$("collections")]), collectionPart = new Part([$("collection")]);
 const pager = new Pager($("items"), $("progress"), $("more"), "", undefined, item => listed(item));
 
 // The list ------------------------------------------------------------------------------------------------------------
@@ -42,55 +45,59 @@ function updateListed(name, item) {
 }
 
 /** Read and show the count and the indexes, if the source is a collection. */
-async function showCollection() {
-  const own = ++collectionRequests, {kind, source} = place.source;
-  $("collection").hidden = kind !== "documents";
-  if (kind !== "documents") return;
-  const {count, indexes = [], ...problem} = await ask("console/collection", {source});
-  if (own !== collectionRequests) return;
-  const totals = count === null ? "A view has no stored count and no indexes." : `${counted(count, "document")}, ${counted(indexes.length, "index", "indexes")}`;
-  $("collection-totals").textContent = problem.detail ? problemText(problem) : totals;
+function showCollection() {
+  const {kind, source} = place.source;
+  if (kind === "documents") collectionPart.load(get => get("console/collection", {source}), showIndexes, {key: source}); else collectionPart.end();
+}
+
+function showIndexes({count, indexes}) {
+  $("collection-totals").textContent =
+    count === null ? "A view has no stored count and no indexes." : `${counted(count, "document")}, ${counted(indexes.length, "index", "indexes")}`;
   $("indexes").replaceChildren(...indexes.map(({name, key, options}) => element("li", [
     stored("div", key), element("div", [name, ...options.map(option => element("span", option, "badge"))], "facts"),
   ])));
 }
 
+/** A filter that is too slow fails like one in an outage, so only the user repeats it. */
 function search() {
   const {source, search: text} = place;
   unfollow();
   showCollection();
   pager.one = KINDS[source.kind].one;
-  pager.begin(async cursor => {
-    const answer = await ask("console/items", {...where(source), search: text, cursor});
+  pager.begin(dataLink({...source, search: text}), async (get, cursor) => {
+    const answer = await get("console/items", {...where(source), search: text, cursor});
     const isWhole = !cursor && !answer.cursor; // keys arrive in the order of their hashes
     if (isWhole && source.kind !== "documents") answer.items?.sort((one, other) => one.name < other.name ? -1 : 1);
     return answer;
-  });
+  }, source.kind !== "documents" || !text);
 }
 
 function follow() {
   const {source} = place, filter = source.kind === "documents" ? "" : place.search;
   let changes = [], count = 0, timer = null; // the latest first
   const own = feed = new EventSource(urlOf("console/changes", {...where(source), search: filter}));
-  const say = (textContent, className) => Object.assign($("progress"), {textContent, className});
   const show = () => {
     timer = null;
     if (feed !== own) return;
     $("items").replaceChildren(...changes.map(listed));
-    if (own.readyState !== EventSource.CLOSED) say(`Following ${filter || "all changes"}: ${number(count)} so far`, "quiet");
+    if (own.readyState !== EventSource.CLOSED) $("progress").textContent = `Following ${filter || "all changes"}: ${number(count)} so far`;
   };
-  const stop = reason => { own.close(); say(`Stopped. ${reason}`, "bad"); };
+  const stop = problem => {
+    own.close();
+    pager.part.fail(problem);
+    $("progress").textContent = "Stopped.";
+  };
   own.addEventListener("changes", event => {
     const some = JSON.parse(event.data), at = new Date().toLocaleTimeString();
     changes = [...some.reverse().map(change => ({...change, at})), ...changes].slice(0, CHANGES_SHOWN);
     count += some.length;
+    pager.part.succeed();
     if (some.length || !count) timer ??= setTimeout(show, CHANGES_EVERY_MS);
   });
-  own.addEventListener("problem", event => stop(problemText(JSON.parse(event.data).problem)));
-  own.onerror = () => stop("The gateway has ended the stream."); // a new one would miss changes unnoticed
+  own.addEventListener("problem", event => stop(JSON.parse(event.data).problem));
+  own.onerror = () => stop({detail: "the gateway has ended the stream"}); // a new one would miss changes unnoticed
   pager.end();
-  $("items").replaceChildren();
-  say("Connecting…", "quiet");
+  pager.part.listen(CHANGES_QUIET_MS);
   $("follow").ariaPressed = "true";
 }
 
@@ -106,83 +113,64 @@ function unfollow() {
 const tenantDatabaseOf = ({kind, source}) => kind === "documents" ? /^[^.:]+:[^.]+/.exec(source ?? "")?.[0] : undefined;
 
 /** Of all tenants, only the one that the address names has its collections among the sources. */
-async function readSources() {
-  const query = new URLSearchParams(location.hash.slice(location.hash.indexOf("?") + 1));
-  const answer = await ask("console/sources", {database: tenantDatabaseOf(Object.fromEntries(query))});
-  if (answer.detail || answer.problem) notify(answer.problem ?? problemText(answer));
-  if (answer.detail) return false;
-  sources = answer.sources;
-  queueTables = answer.queue_tables;
-  seesCluster = answer.sees_cluster;
-  document.body.classList.toggle("no-cluster", !seesCluster);
-  $("user").textContent = answer.user;
-  const groups = Object.entries(KINDS).map(([kind, {title}]) => [title, sources.filter(one => one.kind === kind)]).filter(([, some]) => some.length);
-  $("sources").replaceChildren(...groups.flatMap(([title, some]) =>
-    [element("h3", title), ...some.map(one => element("a", sourceLabel(one), "", {href: dataLink(one), title: sourceLabel(one)}))]));
-  $("source").replaceChildren(...groups.map(([label, some]) =>
-    element("optgroup", some.map(one => element("option", sourceLabel(one), "", {value: dataLink(one)})), "", {label})));
-  return true;
+function readSources(named) {
+  const database = tenantDatabaseOf(named);
+  tablesPart.load(get => get("console/sources"), ({sources}) => { tables = sources; showSources(); }, {key: ""});
+  collectionsPart.load(get => get("console/collections", {database}), ({sources}) => { collections = sources; showSources(); }, {key: database ?? ""});
+}
+
+function showSources() {
+  const titleOf = one => one.tenant ? ["Tenant ", element("span", one.tenant)] : KINDS[one.kind].title;
+  const groupsOf = some => [...Map.groupBy(some, one => one.tenant ? "tenant" : one.kind).values()];
+  const link = one => element("a", one.collection ?? sourceLabel(one), "", {href: dataLink(one), title: sourceLabel(one)});
+  for (const [box, some] of [[$("tables"), tables], [$("collections"), collections]]) {
+    box.replaceChildren(...groupsOf(some).flatMap(group => [element("h3", titleOf(group[0])), ...group.map(link)]));
+  }
+  $("source").replaceChildren(...groupsOf([...tables, ...collections]).map(group =>
+    element("optgroup", group.map(one => element("option", sourceLabel(one), "", {value: dataLink(one)})), "", {label: KINDS[group[0].kind].title})));
+  showPlace();
 }
 
 function go(changes) {
   location.hash = dataLink({...place.source, search: place.search, name: place.name, ...changes});
 }
 
-function showData(query) {
-  const before = place, named = query.has("source") && {kind: KINDS[query.get("kind")] ? query.get("kind") : "rows", source: query.get("source")};
-  const source = named ? findSource(named.kind, named.source) ?? named : findSource("rows", "default") ?? sources[0];
-  place = {source, search: query.get("search") ?? "", name: query.get("name")};
+/** The source that the address names. Until the gateway has listed it, the name of its tenant and the user's right are unknown. */
+function namedSource() {
+  const kind = KINDS[dataQuery.get("kind")] ? dataQuery.get("kind") : "rows", source = dataQuery.get("source");
+  if (source === null) return tablesPart.readAt === null ? undefined : findSource("rows", "default") ?? tables[0] ?? collections[0];
+  const ofTenant = tenantDatabaseOf({kind, source}) && {collection: source.replace(/~?:[^.]+/, ""), tenant: "a tenant"};
+  return findSource(kind, source) ?? {kind, source, ...ofTenant};
+}
+
+/** `isEntered`: the user comes from another page. */
+function showData(query, isEntered) {
+  dataQuery = query;
+  const source = namedSource() ?? {};
+  if (isEntered || source.may_write === undefined) readSources(source);
+  showPlace();
+}
+
+function showPlace() {
+  const before = place, source = namedSource(), hasNone = tablesPart.readAt !== null && collectionsPart.readAt !== null;
+  place = {source, search: dataQuery.get("search") ?? "", name: dataQuery.get("name")};
   $("searching").hidden = !source;
   $("follow").hidden = !source || Boolean(tenantDatabaseOf(source)); // a tenant has no change streams
   $("new").hidden = !source?.may_write;
-  $("read-only").hidden = !source || Boolean(source.may_write);
-  $("source-name").textContent = source ? (source.kind === "redis" ? "Redis " : "") + sourceLabel(source) : "You may not read any data.";
+  $("read-only").hidden = source?.may_write !== false;
+  $("source-name").textContent = source ? (source.kind === "redis" ? "Redis " : "") + sourceLabel(source) : hasNone ? "You may not read any data." : "";
   if (!source) return;
   const link = $("source").value = dataLink(source);
   for (const one of $("sources").querySelectorAll("a")) markCurrent(one, one.getAttribute("href") === link);
   for (const one of $("items").querySelectorAll("a")) markCurrent(one, one.itemName === place.name);
   const isOther = !before.source || dataLink(before.source) !== link;
-  if (isOther) {
-    $("collection-totals").textContent = "Counting…";
-    $("indexes").replaceChildren();
-  }
   if (isOther || before.search !== place.search) {
     Object.assign($("search"), {value: place.search, placeholder: KINDS[source.kind].search});
     search();
   }
-  if (isOther || before.name !== place.name) {
-    $("detail").replaceChildren();
-    showItem(source, place.name);
-  }
+  const hasOtherRight = !isOther && Boolean(before.source.may_write) !== Boolean(source.may_write) && !hasDraft($("detail"));
+  if (isOther || before.name !== place.name || hasOtherRight) showItem(source, place.name);
   $("to-data").href = dataLink({...source, search: place.search, name: place.name});
-}
-
-/** Show what the address names. The other pages only hide the data, so a draft survives a visit to them. */
-async function route() {
-  const hash = location.hash, isData = hash.startsWith("#data") || (!hash && !seesCluster);
-  const query = new URLSearchParams(hash.slice(hash.indexOf("?") + 1));
-  const keepsItem = query.get("name") === place.name && query.get("source") === place.source?.source && query.get("kind") === place.source.kind;
-  if (isData && !keepsItem && !await mayLeave()) return history.replaceState(null, "", shownHash || "#data");
-  const isUnknown = query.has("source") && !findSource(query.get("kind"), query.get("source"));
-  if (isData && shownHash !== null && ($("data").hidden || isUnknown)) await readSources();
-  if (hash !== location.hash) return;
-  shownHash = hash;
-  const pages = [
-    [$("data"), $("to-data"), isData, showData], [$("queues"), $("to-queues"), hash.startsWith("#queues"), showQueues],
-    [$("tenants"), $("to-tenants"), hash.startsWith("#tenants"), showTenants], [$("overview"), $("to-overview"), true, refreshOverview]];
-  const [shown, , , show] = pages.find(([, , isNamed]) => isNamed), isEntered = shown.hidden;
-  for (const [content, link] of pages) {
-    content.hidden = content !== shown;
-    markCurrent(link, content === shown);
-  }
-  show(query, isEntered);
-}
-
-async function start() {
-  if (!await readSources()) return setTimeout(start, RETRY_MS);
-  addEventListener("hashchange", route);
-  route();
-  connect();
 }
 
 $("searching").addEventListener("submit", event => {
@@ -191,11 +179,5 @@ $("searching").addEventListener("submit", event => {
 });
 $("source").addEventListener("change", () => { location.hash = $("source").value; });
 $("follow").addEventListener("click", () => feed ? search() : follow());
-$("new").addEventListener("click", async () => await mayLeave() && (showItem(place.source, place.name), createItem(place.source)));
-addEventListener("beforeunload", event => { if (hasDraft()) event.preventDefault(); });
-document.addEventListener("keydown", event => {
-  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.altKey || event.target.matches("input, select, textarea")) return;
-  event.preventDefault();
-  (!$("data").hidden ? $("search") : !$("tenants").hidden ? $("tenant-search") : $("key")).focus();
-});
-start();
+$("new").addEventListener("click", async () => await mayLeave($("detail")) && (showItem(place.source, place.name), createItem(place.source)));
+$("to-list").addEventListener("click", () => go({name: null}));

@@ -1,4 +1,4 @@
-// One row, Redis key or document: its editor, and the dialogs.
+// One row, Redis key or document: its editor, and the list of its elements.
 
 // For each type of Redis collection: what an element, its name and its value are called, and what the search is.
 const TYPES = {
@@ -12,39 +12,15 @@ const ESCAPES_HINT = "\\xNN is one byte.";
 const TTL_EXAMPLES = "never, or 30s, 5m, 12h, 7d";
 const PLAIN_INPUT = {autocomplete: "off", autocapitalize: "off", spellcheck: false};
 
-let openings = 0;
+const itemPart = new Part([$("detail")]);
 
 const where = ({kind, source}) => ({kind, source});
-const readItem = (source, name, more) => ask("console/item", {...where(source), name, ...more});
+const readItem = (get, source, name, more) => get("console/item", {...where(source), name, ...more});
 const write = (source, edit) => ask("console/item", where(source), edit);
 const textOf = item => item.shell_value ?? item.value;
 const isConflict = answer => answer.error === "ConditionFailed";
-const hasDraft = () => [...document.querySelectorAll("textarea")].some(area => area.value !== area.defaultValue);
-const mayLeave = async () => !hasDraft() || await confirmed("Discard your changes?", "They are not saved.", "Discard");
 
-// Dialogs -------------------------------------------------------------------------------------------------------------
-
-function openDialog(title, content, className) {
-  const dialog = element("dialog", [element("h2", title), ...content], className);
-  dialog.addEventListener("close", () => dialog.remove());
-  document.body.append(dialog);
-  dialog.showModal();
-  return dialog;
-}
-
-function closeDialog(dialog) {
-  dialog.close();
-  dialog.remove();
-}
-
-function confirmed(title, text, action, refusal = "Cancel") {
-  return new Promise(resolve => {
-    const end = answer => () => { resolve(answer); closeDialog(dialog); };
-    const buttons = element("div", [element("span"), button(refusal, end(false)), button(action, end(true), "primary danger")], "bar foot");
-    const dialog = openDialog(title, [typeof text === "string" ? element("p", text) : text, buttons], "question");
-    dialog.addEventListener("close", () => resolve(false));
-  });
-}
+// Editors -------------------------------------------------------------------------------------------------------------
 
 function field(label, name, properties) {
   const input = element("input", "", "stored", {name, ...PLAIN_INPUT, ...properties});
@@ -76,13 +52,14 @@ function editor({item, fields = [], hint, save, reread, saved, cancel, isFormatt
     if (!save || submit.disabled) return;
     submit.disabled = area.readOnly = true;
     const answer = await save(area.value, seen, form.elements);
+    if (answer.detail && !form.isConnected) return showFailure("The change has failed", answer);
     problem.replaceChildren(answer.detail ? problemText(answer) : "");
     if (isConflict(answer) && reread) await reread().then(now => now.detail || showConflict(now));
     area.readOnly = false;
     if (answer.detail) return review();
     area.defaultValue = area.value;
     notify("Saved.");
-    saved(answer);
+    if (form.isConnected) saved(answer);
   };
   area.oninput = () => area.readOnly || review();
   form.onkeydown = event => { if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) form.requestSubmit(); };
@@ -90,10 +67,29 @@ function editor({item, fields = [], hint, save, reread, saved, cancel, isFormatt
   return form;
 }
 
-function editInDialog(title, options) {
+function editorIn(dialog, options) {
   const saved = answer => { closeDialog(dialog); options.saved(answer); };
-  const dialog = openDialog(title, [editor({...options, saved, cancel: () => closeDialog(dialog)})]);
+  return editor({...options, saved, cancel: () => closeDialog(dialog)});
+}
+
+function editInDialog(title, options) {
+  const dialog = openDialog(title, []);
+  dialog.append(editorIn(dialog, options));
+  focusEditor(dialog);
   return dialog;
+}
+
+const focusEditor = dialog => [...dialog.querySelectorAll(".editor :is(input, textarea, button)")].find(one => one.checkVisibility())?.focus();
+
+/** The dialog opens at once with the `known` elements. `optionsOf` gets the item that `read` finds, and returns those of its editor. */
+function readInDialog(title, known, read, missing, optionsOf) {
+  const box = element("div"), foot = element("div", [element("span"), button("Close", () => closeDialog(dialog))], "bar foot");
+  const dialog = openDialog(title, [...known, box, foot]);
+  new Part([box]).load(read, ({item}) => {
+    box.replaceChildren(item ? editorIn(dialog, {item, ...optionsOf(item)}) : element("p", missing));
+    if (item) foot.remove();
+    focusEditor(dialog);
+  });
 }
 
 /** Ask, and delete what the user has seen. If that has changed, ask again. `isStable` false: its name can mean another by then. */
@@ -104,27 +100,27 @@ async function remove(source, title, label, edit, isStable = true) {
     if (!await confirmed("Delete it anyway?", problemText(answer), "Delete")) return false;
     answer = await write(source, {action: "delete", ...edit, seen: "any"});
   }
-  if (answer.detail) {
-    const dialog = openDialog("Not deleted", [element("p", problemText(answer)), button("Close", () => closeDialog(dialog))], "question");
-  } else notify("Deleted.");
+  if (answer.detail) showFailure("The deletion has failed", answer); else notify("Deleted.");
   return !answer.detail;
 }
 
 // The selected item ---------------------------------------------------------------------------------------------------
 
-async function showItem(source, name) {
-  const own = ++openings;
+function showItem(source, name) {
   $("data").classList.toggle("has-item", name != null);
-  if (name == null) return $("detail").replaceChildren(element("p", source && `Select a ${KINDS[source.kind].one}.`, "empty"));
-  const {item, ...problem} = await readItem(source, name);
-  if (own !== openings) return;
-  const back = button("‹", () => go({name: null}), "back");
-  back.ariaLabel = "Back to the list";
-  if (item !== undefined) updateListed(name, item);
-  if (!item) return $("detail").replaceChildren(element("div", back, "bar"), element("p", problem.detail ? problemText(problem) : `This ${KINDS[source.kind].one} does not exist.`, "empty"));
-  const reload = () => own === openings && showItem(source, name), type = TYPES[item.type], label = item.shell_label ?? item.label ?? item.name;
+  $("detail").replaceChildren();
+  Object.assign($("no-item"), {textContent: `Select a ${KINDS[source.kind].one}.`, hidden: name != null});
+  if (name == null) return itemPart.end();
+  itemPart.load(get => readItem(get, source, name), ({item}) => showEditor(source, name, item));
+}
+
+function showEditor(source, name, item) {
+  updateListed(name, item);
+  if (!item) return $("detail").replaceChildren(element("p", `This ${KINDS[source.kind].one} does not exist.`, "empty"));
+  const isShown = () => namesShownItem(queryOf({...where(source), name}));
+  const reload = () => isShown() && showItem(source, name), type = TYPES[item.type], label = item.shell_label ?? item.label ?? item.name;
   const erase = async () => {
-    if (!await remove(source, `Delete this ${KINDS[source.kind].one}?`, label, {name, seen: item.seen})) return;
+    if (!await remove(source, `Delete this ${KINDS[source.kind].one}?`, label, {name, seen: item.seen}) || !isShown() || $("data").hidden) return;
     $("detail").replaceChildren();
     updateListed(name, null);
     showCollection();
@@ -137,13 +133,13 @@ async function showItem(source, name) {
   ];
   $("detail").replaceChildren(
     element("div", [
-      back, stored("h2", label), button("Reload", async () => await mayLeave() && reload()),
-      source.may_write && hasTtl && button("TTL", async () => await mayLeave() && editTtl(source, item, reload)),
+      stored("h2", label), button("Reload", async () => await mayLeave($("detail")) && reload()),
+      source.may_write && hasTtl && button("TTL", async () => await mayLeave($("detail")) && editTtl(source, item, reload)),
       source.may_write && button("Delete", erase, "danger"),
     ], "bar"),
     element("div", facts.filter(Boolean).map(fact => element("span", fact)), "facts"),
     ...type ? elementList(source, item, reload) : [editor({
-      item, hint: KINDS[source.kind].hint, isFormatted: source.kind === "documents", saved: reload, reread: () => readItem(source, name),
+      item, hint: KINDS[source.kind].hint, isFormatted: source.kind === "documents", saved: reload, reread: () => readItem(ask, source, name),
       save: source.may_write && !item.fixed && ((value, seen) => write(source, {action: "set", name, seen, value, type: item.type})),
     })],
   );
@@ -195,33 +191,29 @@ function elementList(source, item, reload) {
   const form = element("form", [input, element("button", "Search"), source.may_write && button("Add", add)]);
   const body = element("tbody"), status = element("span", "", "quiet"), more = button("");
   const head = element("thead", element("tr", [element("th", type.name, "", {colSpan: type.value ? 1 : 2}), type.value && element("th", type.value), element("th")]));
+  const list = element("div", [element("div", element("table", [head, body]), "scroll"), element("div", [status, more], "bar foot")], "content");
   const pages = new Pager(body, status, more, type.one, type.many, one => elementRow(source, item, one, reload));
   const begin = first => {
     const search = input.value;
     elementSearch = {of, text: search};
-    pages.begin(async cursor => {
-      const answer = first && !search && !cursor ? {item: first} : await readItem(source, item.name, {search, cursor});
-      if (answer.item?.problem) return {detail: answer.item.problem};
+    pages.begin(`${of} ${search}`, async (get, cursor) => {
+      const answer = first && !search && !cursor ? {item: first} : await readItem(get, source, item.name, {search, cursor});
+      if (answer.item?.problem) return {detail: answer.item.problem, status: 400};
       return answer.detail ? answer : {items: answer.item?.elements ?? [], cursor: answer.item?.cursor};
     });
   };
   form.onsubmit = event => { event.preventDefault(); begin(); };
   begin(item);
-  return [form, element("div", element("table", [head, body]), "scroll"), element("div", [status, more], "bar foot")];
+  return [form, list];
 }
 
 function elementRow(source, item, one, reload) {
   const type = TYPES[item.type], part = {name: item.name, element: one.name}, label = one.label ?? one.name;
-  const reread = () => readItem(source, item.name, {element: one.name});
-  const open = async () => {
-    const {item: found, ...problem} = await reread();
-    if (!found) return notify(problem.detail ? problemText(problem) : `This ${type.one} does not exist any more.`);
-    const mayChange = source.may_write && !found.fixed && item.type !== "stream";
-    editInDialog([`${type.name} `, stored("span", label)], {
-      item: found, hint: item.type === "zset" ? "The score." : ESCAPES_HINT, saved: reload, reread,
-      save: mayChange && ((value, seen) => write(source, {action: "set", ...part, seen, value})),
-    });
-  };
+  const read = get => readItem(get, source, item.name, {element: one.name});
+  const open = () => readInDialog([`${type.name} `, stored("span", label)], [], read, `This ${type.one} does not exist any more.`, found => ({
+    hint: item.type === "zset" ? "The score." : ESCAPES_HINT, saved: reload, reread: () => read(ask),
+    save: source.may_write && !found.fixed && item.type !== "stream" && ((value, seen) => write(source, {action: "set", ...part, seen, value})),
+  }));
   const erase = async event => {
     event.stopPropagation();
     const text = item.type === "list" ? `${label}: ${one.preview}` : label;

@@ -9,12 +9,12 @@ const JOB_ACTIONS = {
 
 const jobPager = new Pager($("job-list"), $("job-progress"), $("more-jobs"), "job", undefined, null, "No job matches.");
 const wordList = new Intl.ListFormat("en-GB");
-const tenantScope = ({tenant}) => tenant ? [" of the tenant ", stored("b", tenant)] : [];
 
 /** Each button keeps the queue and the filter of its list, so an action never applies to another one. */
 function listJobs(queue, filter) {
   $("jobs-queue").replaceChildren(stored("span", queue.queue), ...tenantScope(filter));
   $("to-letters").href = queueLink(queue, filter.tenant ? {tenant: filter.tenant, state: "dead"} : {view: "letters"});
+  Object.assign($("to-all-tenants"), {href: queueLink(queue, {...filter, tenant: null}), hidden: !filter.tenant});
   $("job-task").value = filter.task ?? "";
   $("job-state").value = filter.state ?? "";
   $("job-actions").replaceChildren();
@@ -24,9 +24,9 @@ function listJobs(queue, filter) {
   $("paused").hidden = true;
   let statesOf = {};
   jobPager.show = job => jobRow(queue, filter, job, statesOf);
-  jobPager.begin(async cursor => {
-    const run = jobPager.run, answer = await ask("console/jobs", {...queue, ...filter, cursor});
-    if (answer.detail || cursor || run !== jobPager.run) return answer;
+  jobPager.begin(queueLink(queue, filter), async (get, cursor) => {
+    const answer = await get("console/jobs", {...queue, ...filter, cursor});
+    if (answer.detail || cursor) return answer;
     $("paused").hidden = !answer.is_paused;
     if (answer.may_write) {
       statesOf = answer.states_of;
@@ -52,33 +52,35 @@ function actionButton(label, act, style) {
 function pauseButton(queue, isPaused) {
   return actionButton(isPaused ? "Resume queue" : "Pause queue", async () => {
     const answer = await ask("console/pause", queue, {is_paused: !isPaused});
-    if (answer.detail) showFailure(answer); else reloadQueues();
+    if (answer.detail) showQueueFailure(answer); else reloadQueues();
   });
 }
 
 // One job -------------------------------------------------------------------------------------------------------------
 
 function jobRow(queue, filter, job, statesOf) {
+  const changed = () => {
+    row.remove();
+    reloadQueues();
+  };
   const change = async action => {
-    const question = element("div", [stored("p", job.name), stored("p", `${job.task} ${job.preview ?? ""}`)]);
+    const question = element("div", [element("p", jobLabel(job)), stored("p", `${job.task} ${job.preview ?? ""}`)]);
     if (action === "cancel" && !await confirmed("Cancel this job?", question, "Cancel job", "Back")) return;
     const answer = await ask("console/job", queue, {action, name: job.name});
-    if (answer.detail) return showFailure(answer);
+    if (answer.detail) return showQueueFailure(answer);
     notify(`The job was ${JOB_ACTIONS[action].done}.`);
-    if (action === "cancel" || filter.state) row.remove();
-    else row.replaceWith(jobRow(queue, filter, {...job, state: "queued", due_at: null}, statesOf));
-    jobPager.describe();
-    listQueues();
+    changed();
   };
   const actions = Object.entries(JOB_ACTIONS).filter(([action, {one}]) => one && statesOf[action]?.includes(job.state))
     .map(([action, {one, style}]) => actionButton(one, () => change(action), style));
+  if (statesOf.requeue) actions.push(...letterButtons(queue, job, changed));
   const task = Object.assign(stored("a", job.task), {href: queueLink(queue, {...filter, task: job.task}), onclick: event => event.stopPropagation()});
   const row = element("tr", [
-    element("td", stored("button", job.name)), element("td", task), element("td", job.state, job.state === "dead" ? "bad" : ""),
+    element("td", stored("button", job.id)), tenantCell(queue, job, filter), element("td", task), element("td", job.state, job.state === "dead" ? "bad" : ""),
     element("td", number(job.attempts), "number"), element("td", dateText(job.due_at)),
     job.preview == null ? element("td", "Click to read them.", "arguments quiet") : stored("td", job.preview, "arguments"),
     stored("td", job.error, "error"), element("td", actions, "actions"),
-  ], "opens", {onclick: () => openJob(queue.source, job, `It is ${job.state}, with ${counted(job.attempts, "attempt")}.`)});
+  ], "opens", {onclick: () => openJob(queue.source, job)});
   return row;
 }
 
@@ -118,7 +120,7 @@ async function changeAllJobs(queue, filter, action) {
 
 function applyJobFilter(event) {
   event.preventDefault();
-  const link = queueLink(selectedQueue, {task: $("job-task").value || null, state: $("job-state").value || null, tenant: queueQuery.get("tenant")});
+  const link = queueLink(selectedQueue, {task: $("job-task").value.trim() || null, state: $("job-state").value || null, tenant: queueQuery.get("tenant")});
   if (link === location.hash) showSelectedQueue(); else location.hash = link;
 }
 

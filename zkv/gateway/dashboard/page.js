@@ -3,10 +3,10 @@
 // What all parts of the page share. Names, keys and values are only ever set as text.
 
 const NOTICE_MS = 2_500;
-const PAGE_ITEMS = 50; // a search goes on until it has found so many,
-const PAGE_REQUESTS = 120; // or has sent so many requests
+const ANSWER_MS = 30_000; // a connection can be lost without a sign
 
 const $ = id => document.getElementById(id);
+const seesCluster = document.body.classList.contains("sees-cluster");
 
 // Elements ------------------------------------------------------------------------------------------------------------
 
@@ -115,65 +115,29 @@ const queryOf = parameters => new URLSearchParams(Object.entries(parameters).fil
 const urlOf = (path, parameters = {}) => `${location.origin}/v1/${path}?${queryOf(parameters)}`;
 
 /** The JSON of a response. Any failure is an object with `detail`, as the gateway sends it. `body` makes it a POST. */
-async function ask(path, parameters, body) {
+async function ask(path, parameters, body, signal) {
   const post = body && {method: "POST", headers: {"Content-Type": "application/json"}, body: JSON.stringify(body)};
+  const ends = AbortSignal.any([AbortSignal.timeout(ANSWER_MS), signal].filter(Boolean));
   try {
-    return await (await fetch(urlOf(path, parameters), post)).json();
+    return await (await fetch(urlOf(path, parameters), {...post, signal: ends})).json();
   } catch {
     return {detail: "the gateway does not answer", effect: body ? "unknown" : "none"};
   }
 }
 
-function problemText({detail, effect}) {
-  const sentence = `${detail[0].toUpperCase()}${detail.slice(1).replace(/\.$/, "")}.`;
-  return effect === "unknown" ? `${sentence} The change may have been made.` : sentence;
+/** Only the advice for a wrong input is shown. The other advice is written for programs. */
+function problemText({detail, effect, error, advice}) {
+  const sentence = text => `${text[0].toUpperCase()}${text.slice(1).replace(/\.$/, "")}.`;
+  const texts = [detail, error === "InvalidRequest" && advice, effect === "unknown" && "the change may have been made"];
+  return texts.filter(Boolean).map(sentence).join(" ");
 }
 
 const dataLink = ({kind, source, search, name}) => `#data?${queryOf({kind, source, search: search || null, name})}`;
-const sourceLabel = ({kind, source}) => kind === "redis" ? `database ${source}` : source;
 
-// Lists ---------------------------------------------------------------------------------------------------------------
-
-/** Fills a list page by page. Each request does bounded work, so a search can need many. `order` compares two shown elements. */
-class Pager {
-  constructor(list, status, more, one, many, show, empty = "Nothing found.") {
-    Object.assign(this, {list, status, more, one, many, show, empty, size: PAGE_ITEMS, order: null, run: null});
-    more.onclick = () => { if (this.run.isBusy) this.run.isStopped = true; else this.next(); };
-  }
-
-  /** `read` gets a cursor, and returns `items` and the next `cursor`. */
-  begin(read) {
-    this.run = {read, cursor: null, names: new Set()};
-    this.list.replaceChildren();
-    this.next();
-  }
-
-  end() {
-    this.run = null;
-    this.more.hidden = true;
-  }
-
-  async next() {
-    const run = Object.assign(this.run, {isBusy: true, isStopped: false, problem: null}), wanted = this.list.children.length + this.size;
-    for (let requests = 1; run.isBusy; requests++) {
-      this.describe();
-      const answer = await run.read(run.cursor);
-      if (run !== this.run || !this.list.isConnected) return;
-      if (answer.detail) run.problem = problemText(answer); else run.cursor = answer.cursor;
-      const items = (answer.items ?? []).filter(item => item.name == null || (!run.names.has(item.name) && run.names.add(item.name)));
-      this.list.append(...items.map(this.show));
-      if (this.order) this.list.append(...[...this.list.children].sort(this.order));
-      run.isBusy = Boolean(run.cursor) && !run.problem && !run.isStopped && this.list.children.length < wanted && requests < PAGE_REQUESTS;
-    }
-    this.describe();
-  }
-
-  describe() {
-    if (!this.run) return;
-    const {isBusy, cursor, problem} = this.run, count = this.list.children.length, found = counted(count, this.one, this.many);
-    const ended = count ? found : this.empty, stopped = count ? `${found} so far` : "No match yet. The search has not reached the end.";
-    this.status.textContent = problem ?? (isBusy ? `Searching… ${count ? found : ""}` : cursor ? stopped : ended);
-    this.status.className = problem ? "bad" : "quiet";
-    Object.assign(this.more, {textContent: isBusy ? "Stop" : "More", hidden: !cursor});
-  }
+/** The gateway sends the plain name of each `tenant`. A `source`, or the `name` of a job, has it with escapes, and is not for display. */
+function sourceLabel({kind, source, collection, tenant}) {
+  return kind === "redis" ? `database ${source}` : tenant ? `${collection} of ${tenant}` : source;
 }
+
+const tenantScope = ({tenant}) => tenant ? [" of the tenant ", stored("b", tenant)] : [];
+const jobLabel = job => [stored("span", job.id), ...tenantScope(job)];

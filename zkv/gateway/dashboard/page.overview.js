@@ -5,37 +5,45 @@ const CHART_WIDTHS_S = [120, 600, 1_800, 3_600]; // the first that has all point
 const GAP_S = 35; // points that are further apart are not joined
 const HISTORY_EVERY_MS = 10_000;
 const LISTS_EVERY_MS = 4_000; // hot keys and recent events
-const RETRY_MS = 3_000;
+const STREAM_EVERY_MS = 2_000;
 
 const colours = new Map(); // by node
 let shards = new Map(); // by number, in the order of tables and ranges
 let chosen = null; // the shard of the key that was located
 let events = null;
-let seesCluster = false;
+let silenceTimer = null;
+let problemCount = 0;
+
+const clusterPart = new Part([...document.querySelectorAll(".of-stream")], showConnection);
+const keyPart = new Part([$("found")]);
 
 const rangeText = range => range.trim() === ".." ? "all keys" : range;
+const atLeast = (value, text, isPartial) => !isPartial ? text : value ? `≥ ${text}` : "unknown";
+const without = missing => missing.length ? `, without ${missing.join(", ")}` : "";
 const keyCount = row => (row.keys_estimated && row.keys != null ? "~" : "") + number(row.keys);
-const stateCell = (state, conditions = []) => [[state, ...conditions].join(", "), state !== "up" || conditions.length ? "bad" : "good"];
+const stateCell = (state, conditions = []) => [[state, ...conditions].join(", "), state !== "up" || conditions.length ? "state bad" : "state good"];
 
-function showSummary({totals, warnings, gathered, backup_ages_s, nodes, coordinators, gateways, operators}) {
+function showSummary({totals, warnings, gathered, backup_ages_s, nodes, coordinators, gateways, has_all_gateways, operators}) {
   $("cluster").textContent = `cluster ${totals.cluster}`;
   showWarnings(warnings);
   nodes.sort((one, other) => byName(one.id, other.id));
   for (const node of nodes) if (!colours.has(node.id)) colours.set(node.id, `hsl(${Math.round(colours.size * 222.5 + 215) % 360} 55% 55%)`);
+  const sum = (name, format) => atLeast(totals[name], format(totals[name]), nodes.some(node => !node.answers));
   pairs($("totals"), [
-    ["nodes up", `${totals.nodes_up} of ${totals.nodes_up + totals.nodes_down}`], ["tables", number(totals.tables)],
-    ["shards", number(totals.shards)], ["keys", keyCount(totals)],
-    ["disk", bytes(totals.disk_bytes)], ["memory", bytes(totals.memory_bytes)], ...backupFigures(backup_ages_s),
+    ["nodes up", `${nodes.filter(node => node.state === "up" && node.answers).length} of ${nodes.length}`], ["tables", number(totals.tables)],
+    ["shards", number(totals.shards)], ["keys", atLeast(totals.keys, keyCount(totals), totals.shards_not_counted)],
+    ["disk", sum("disk_bytes", bytes)], ["memory", sum("memory_bytes", bytes)], ...backupFigures(backup_ages_s),
   ]);
-  const slowest = name => Math.max(0, ...nodes.map(node => node[name] ?? 0));
-  $("reads").textContent = number(totals.reads_per_s);
-  $("writes").textContent = number(totals.writes_per_s);
+  const slowest = name => nodes.some(node => node[name] != null) ? Math.max(...nodes.map(node => node[name] ?? 0)) : null;
+  $("reads").textContent = sum("reads_per_s", number);
+  $("writes").textContent = sum("writes_per_s", number);
   $("read-p99").textContent = milliseconds(slowest("read_p99_ms"));
   $("write-p99").textContent = milliseconds(slowest("write_p99_ms"));
   showNodes(nodes);
   $("gathered").hidden = $("ring-gathered").hidden = !gathered.length;
   $("why-gathered").textContent = gathered.join("; ");
   showProcesses(coordinators, gateways);
+  $("gateways-unknown").hidden = has_all_gateways;
   showOperators(operators);
 }
 
@@ -51,25 +59,33 @@ function showWarnings(warnings) {
   const list = $("warnings").querySelector("ul");
   if (list.textContent !== warnings.join("")) list.replaceChildren(...warnings.map(text => element("li", text)));
   $("warnings").hidden = !warnings.length;
-  Object.assign($("problems"), {textContent: warnings.length, hidden: !warnings.length});
-  document.title = warnings.length ? `(${warnings.length}) zkv` : "zkv";
+  problemCount = warnings.length;
 }
 
-async function showHistory() {
-  const {points} = await ask("console/history");
-  if (!points) return;
+/** The header and the title show the state of the stream on each page. A count of problems is shown only while it is current. */
+function showConnection(state, age) {
+  const [textContent, className] = {
+    idle: ["", ""], loading: ["connecting", "quiet"], current: ["live", "good"], old: [`${age} old`, "bad"], missing: ["no data", "bad"]}[state];
+  const count = state === "current" ? problemCount : className === "bad" && !document.hidden ? "?" : 0;
+  if ($("connection").textContent !== textContent) Object.assign($("connection"), {textContent, className});
+  Object.assign($("problems"), {textContent: count, hidden: !count});
+  document.title = count ? `(${count}) zkv` : "zkv";
+}
+
+function showHistory({points}) {
   drawChart($("rates"), points, 1, 2);
   drawChart($("latencies"), points, 3, 4);
 }
 
-/** A point is a list: seconds from now, then values. `first` and `second` are places in it. */
+/** A point is a list: seconds from now, then values. `first` and `second` are places in it. A value that was not measured is null. */
 function drawChart(chart, points, first, second) {
   const highest = Math.max(1, ...points.flatMap(point => [point[first], point[second]]));
   const top = [1, 2, 4, 6, 8, 10].map(digit => digit * 10 ** Math.floor(Math.log10(highest))).find(one => one >= highest);
   const width = CHART_WIDTHS_S.find(one => one >= -(points[0]?.[0] ?? 0)) ?? CHART_WIDTHS_S.at(-1);
   const line = place => points.map((point, at) => {
+    if (point[place] === null) return "";
     const xy = `${(600 + 600 * point[0] / width).toFixed(1)},${(99 - 98 * point[place] / top).toFixed(1)}`;
-    return at && point[0] - points[at - 1][0] < GAP_S ? `L${xy}` : `M${xy}h0`;
+    return points[at - 1]?.[place] != null && point[0] - points[at - 1][0] < GAP_S ? `L${xy}` : `M${xy}h0`;
   }).join("");
   const svg = drawn("svg", {viewBox: "0 0 600 100", preserveAspectRatio: "none"});
   svg.append(drawn("path", {class: "first", d: line(first)}), drawn("path", {class: "second", d: line(second)}));
@@ -77,24 +93,22 @@ function drawChart(chart, points, first, second) {
   chart.replaceChildren(labels([top, top / 2, 0].map(rounded.format)), svg, labels([`${width / 60} min ago`, `${width / 120} min ago`, "now"]));
 }
 
-async function showLoad() {
-  const answer = await ask("console/load");
+function showLoad({load, missing}) {
   const names = ["user", "host", "program", "table", "protocol"].map(name => [name, row => row[name] || null]);
   fill($("load"), [
     ...names, ["share", row => `${number(100 * row.share)} %`, "number"],
     ["requests/s", row => rounded.format(row.requests_per_s), "number"], ["bytes/s", row => bytes(row.bytes_per_s), "number"],
     ["busy", row => row.busy_s_per_s.toFixed(2), "number"], ["delayed", row => row.delayed_s_per_s.toFixed(2), "number"],
-  ], answer.load ?? [], answer.detail ? problemText(answer) : "No client has sent a request.");
-  $("load-note").textContent = `in the last 10 s${answer.missing?.length ? `, without ${answer.missing.join(", ")}` : ""}`;
+  ], load, missing.length ? "The processes that answer report no request." : "No client has sent a request.");
+  $("load-note").textContent = `in 10 s${without(missing)}`;
 }
 
-async function showHotKeys() {
-  const answer = await ask("console/hot-keys");
-  const keys = answer.keys ?? [];
+function showHotKeys({keys, missing}) {
+  $("hot-note").textContent = `sampled by the nodes in 10 s${without(missing)}`;
   fill($("hot"), [
     ["key", row => row.shell_label ?? row.label ?? row.name, "stored"], ["in", row => (row.kind === "redis" ? "Redis " : "") + sourceLabel(row)],
     ["requests/s", row => `≈ ${rounded.format(row.per_s)}`, "number"],
-  ], keys, answer.detail ? problemText(answer) : "No key stands out.");
+  ], keys, missing.length ? "No key stands out on the nodes that answer." : "No key stands out.");
   keys.forEach((row, at) => {
     const place = $("hot").tBodies[0].rows[at].cells[0];
     const link = place.querySelector("a") ?? element("a", place.textContent);
@@ -109,11 +123,8 @@ function timeAgo(seconds) {
   return at.toDateString() === new Date().toDateString() ? time : `${at.toLocaleDateString("en-GB", {day: "numeric", month: "short"})} ${time}`;
 }
 
-async function showRecentEvents() {
-  const answer = await ask("console/events");
-  if (answer.detail) return $("events-since").replaceChildren(element("span", problemText(answer), "bad"));
-  $("events-since").textContent = answer.known_s == null ? "this gateway has not reached the cluster yet"
-    : `known to this gateway since ${timeAgo(answer.known_s)}, ${duration(Math.round(answer.known_s))} ago`;
+function showRecentEvents(answer) {
+  $("events-since").textContent = `known to this gateway since ${timeAgo(answer.known_s)}, ${duration(Math.round(answer.known_s))} ago`;
   fill($("events"), [
     ["noticed", row => `${duration(Math.round(row.age_s))} ago`, "number quiet"], ["kind", row => row.kind], ["table", row => row.table || null],
     ["event", row => [row.text, row.is_problem ? "bad" : ""], "wide"],
@@ -215,44 +226,43 @@ function arc(from, to) {
 
 // One key -------------------------------------------------------------------------------------------------------------
 
-let locations = 0;
+function locate(table, key) {
+  keyPart.load(get => get("cluster/key", {table, key}), place => showLocation(table, key, place));
+}
 
-async function locate(table, key) {
-  const own = ++locations;
-  const place = await ask("cluster/key", {table, key});
-  if (own !== locations) return; // a later one was faster
-  if (place.detail) {
-    $("found").replaceChildren(element("p", problemText(place), "bad"));
-    return;
-  }
+function showLocation(table, key, place) {
   chosen = place.shard;
   showRing();
   const facts = element("dl");
   pairs(facts, [["leader", place.leader ?? "none"], ["replicas", place.replicas.join(", ")], ["shard", `${place.shard}, ${rangeText(place.range)}`]]);
   $("found").replaceChildren(facts, element("details", [element("summary", "Why there?"), element("ul", place.why.map(text => element("li", text)))]));
-  if (findSource("rows", table)) $("found").append(element("a", "Open the row", "", {href: dataLink({kind: "rows", source: table, search: key, name: key})}));
+  if (place.has_rows) $("found").append(element("a", "Open the row", "", {href: dataLink({kind: "rows", source: table, search: key, name: key})}));
 }
 
 // The stream ----------------------------------------------------------------------------------------------------------
 
 /** A hidden page has no stream: a browser allows six connections to a gateway, for all pages together. */
-function connect() {
-  if (!seesCluster || document.hidden === (events === null)) return;
-  if (document.hidden) {
-    events.close();
-    events = null;
-    return;
-  }
+function connect(delayMs = 0) {
+  events?.close();
+  clearTimeout(silenceTimer);
+  if (document.hidden) return;
+  if (delayMs) return silenceTimer = setTimeout(connect, delayMs);
+  const expectEvent = () => { clearTimeout(silenceTimer); silenceTimer = setTimeout(connect, ANSWER_MS); };
+  expectEvent();
   events = new EventSource(urlOf("cluster/events"));
-  events.onopen = () => { Object.assign($("connection"), {textContent: "live", className: "good"}); };
   events.onerror = () => {
-    Object.assign($("connection"), {textContent: "no gateway", className: "bad"});
-    if (events?.readyState !== EventSource.CLOSED) return; // the browser connects again
-    events = null;
-    setTimeout(connect, RETRY_MS);
+    clusterPart.fail({detail: "the gateway does not answer"});
+    connect(RETRY_MS);
   };
-  events.addEventListener("problem", event => showWarnings([JSON.parse(event.data).detail]));
-  events.addEventListener("summary", event => showSummary(JSON.parse(event.data)));
+  events.addEventListener("problem", event => {
+    expectEvent();
+    clusterPart.fail(JSON.parse(event.data));
+  });
+  events.addEventListener("summary", event => {
+    expectEvent();
+    showSummary(JSON.parse(event.data));
+    clusterPart.succeed();
+  });
   events.addEventListener("shards", event => {
     shards = new Map(JSON.parse(event.data).map(row => [row.shard, row]));
     showTables();
@@ -268,30 +278,24 @@ function connect() {
   });
 }
 
-const isOverviewSeen = () => !document.hidden && !$("overview").hidden;
-
-function showLists() {
-  if (seesCluster) showLoad();
-  showHotKeys();
-  showRecentEvents();
+function poll(box, route, show, everyMs) {
+  new Part([box]).load(get => get(`console/${route}`), show, {everyMs});
 }
 
-function refreshOverview() {
-  if (!isOverviewSeen()) return;
-  showLists();
-  showDeadCounts();
-  if (seesCluster) showHistory();
+poll($("hot").parentElement, "hot-keys", showHotKeys, LISTS_EVERY_MS);
+poll($("events").parentElement, "events", showRecentEvents, LISTS_EVERY_MS);
+if (seesCluster) {
+  poll($("load").parentElement, "load", showLoad, LISTS_EVERY_MS);
+  poll($("charts"), "history", showHistory, HISTORY_EVERY_MS);
+  clusterPart.listen(STREAM_EVERY_MS);
+  connect();
+  document.addEventListener("visibilitychange", () => connect());
 }
-
-setInterval(() => isOverviewSeen() && showLists(), LISTS_EVERY_MS);
-setInterval(() => isOverviewSeen() && seesCluster && showHistory(), HISTORY_EVERY_MS);
 $("find").addEventListener("submit", event => { event.preventDefault(); locate($("table").value, $("key").value); });
 $("filter").addEventListener("submit", event => event.preventDefault());
 $("shard-filter").addEventListener("input", showShards);
 $("table").addEventListener("change", () => {
   chosen = null;
-  locations++;
-  $("found").replaceChildren();
+  keyPart.end();
   showRing();
 });
-document.addEventListener("visibilitychange", () => { connect(); refreshOverview(); });

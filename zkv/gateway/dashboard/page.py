@@ -3,13 +3,25 @@
 from base64 import b64encode
 from functools import cache
 from hashlib import sha256
+from html import escape
 from importlib.resources import files
 from typing import Final
 
 from zkv.gateway.http.messages import Response
 
 # The scripts run as one, in this order.
-_SCRIPTS: Final = ("js", "overview.js", "json.js", "item.js", "queues.js", "jobs.js", "tenants.js", "data.js")
+_SCRIPTS: Final = (
+    "js",
+    "parts.js",
+    "overview.js",
+    "json.js",
+    "item.js",
+    "queues.js",
+    "jobs.js",
+    "tenants.js",
+    "data.js",
+    "navigation.js",
+)
 
 
 @cache
@@ -30,12 +42,18 @@ def page() -> Response:
         "frame-ancestors": "'none'",
     }
     headers = {
-        "Cache-Control": "no-cache",
+        "Cache-Control": "private, no-cache",
         "Content-Security-Policy": "; ".join(f"{name} {sources}" for name, sources in allowed.items()),
         "X-Content-Type-Options": "nosniff",
     }
     body = document.replace("{{style}}", style).replace("{{script}}", script)
     return Response(200, body.encode(), "text/html; charset=utf-8", headers)
+
+
+def page_for(user: str, *, sees_cluster: bool) -> Response:
+    """Return the page with what it must know of its user, so that it needs no request before it shows anything."""
+    body = page().body.replace(b"{{rights}}", b"sees-cluster" if sees_cluster else b"", 1)
+    return page()._replace(body=body.replace(b"{{user}}", escape(user).encode(), 1))
 
 
 def _source(text: str) -> str:

@@ -4,14 +4,16 @@ let tenantPlace = {}; // what is shown: the app's `source`, `search`, `sort`, an
 
 const tenantLink = changes => `#tenants?${queryOf({...tenantPlace, ...changes})}`;
 const tenantPager = new Pager($("tenant-list"), $("tenant-progress"), $("more-tenants"), "tenant", undefined, tenantRow, "No tenant matches.");
+const appsPart = new Part([$("tenant-app")]), tenantPart = new Part([$("tenant-details")]);
 const markSelectedTenant = row => markCurrent(row, row.tenantName === tenantPlace.name);
 
+/** Unless `has_all_estimates`, a shard has not reported its sizes and rates. */
 function tenantRow(tenant) {
   const href = tenantLink({name: tenant.name}), rate = tenant.estimated_rows_per_s;
   const name = element("td", [Object.assign(stored("a", tenant.name), {href}), tenant.holds_jobs && element("span", "holds jobs", "badge")], "", {title: tenant.name});
   const numbers = [
-    number(tenant.documents), tenant.estimated_bytes ? `≈ ${bytes(tenant.estimated_bytes)}` : "< 1 MiB",
-    rate ? `≈ ${rounded.format(rate)}` : "–", countText(tenant, "jobs")];
+    number(tenant.documents), tenant.estimated_bytes ? `≈ ${bytes(tenant.estimated_bytes)}` : tenant.has_all_estimates ? "< 1 MiB" : "unknown",
+    rate ? `≈ ${rounded.format(rate)}` : tenant.has_all_estimates ? "–" : "unknown", countText(tenant, "jobs")];
   const row = element("tr", [name, ...numbers.map(text => element("td", text, "number"))], "opens", {tenantName: tenant.name, onclick: () => { location.hash = href; }});
   markSelectedTenant(row);
   return row;
@@ -20,12 +22,14 @@ function tenantRow(tenant) {
 function listTenants() {
   const {source, search, sort} = tenantPlace;
   $("tenant-total").textContent = "";
-  tenantPager.begin(async cursor => {
-    const run = tenantPager.run, answer = source ? await ask("console/tenants", {source, search, sort, cursor}) : {total: 0};
-    if (answer.detail || run !== tenantPager.run) return answer;
-    $("tenant-total").textContent = `${number(answer.total)} ${search ? "found" : "in all"}`;
-    $("tenants-silent").hidden = answer.has_all_estimates !== false;
-    return answer;
+  $("tenants-silent").hidden = true;
+  if (!source) return tenantPager.end();
+  tenantPager.begin(tenantLink({name: null}), async (get, cursor) => {
+    const answer = await get("console/tenants", {source, search, sort, cursor}), {total, has_all_estimates} = answer;
+    if (answer.detail) return answer;
+    $("tenant-total").textContent = `${number(total)} ${search ? "found" : "in all"}`;
+    $("tenants-silent").hidden = has_all_estimates;
+    return {...answer, items: answer.items.map(tenant => ({...tenant, has_all_estimates}))};
   });
 }
 
@@ -35,32 +39,35 @@ function countsTable(titles, rows) {
   return rows.length ? element("table", [element("thead", line("th", titles)), element("tbody", rows.map(cells => line("td", cells)))]) : element("p", "None.", "quiet");
 }
 
-async function showTenant() {
-  const own = tenantPlace, {source, name} = own;
-  $("tenant").replaceChildren(element("p", name == null ? "Select a tenant to see its collections and jobs." : "Reading…", "empty"));
-  if (name == null) return;
-  const {tenant, collections, jobs, ...problem} = await ask("console/tenant", {source, name});
-  if (own !== tenantPlace) return;
-  if (!tenant) return $("tenant").replaceChildren(element("p", problemText(problem), "bad"));
+function readTenant() {
+  const {source, name} = tenantPlace;
+  $("no-tenant").hidden = name != null;
+  if (!source || name == null) return tenantPart.end();
+  tenantPart.load(get => get("console/tenant", {source, name}), answer => showTenant(source, name, answer), {key: `${source} ${name}`});
+}
+
+function showTenant(source, name, {tenant, collections, jobs}) {
   const link = (text, href) => Object.assign(stored("a", text), {href});
   const collectionCells = one => [link(one.name, dataLink({kind: "documents", source: one.source})), number(one.documents)];
   const jobCells = ({queue, task, state, jobs: count}) => [
     link(queue, queueLink({source, queue}, {tenant: name})), link(task, queueLink({source, queue}, {tenant: name, task, state})), state, number(count)];
-  $("tenant").replaceChildren(
+  $("tenant-details").replaceChildren(
     element("h2", stored("span", tenant.name)),
-    element("p", [`Created ${dateText(tenant.created_at)}. `, tenant.holds_jobs && "Its jobs wait for the command zkv tenants release-jobs."], "quiet"),
+    element("p", [`Created ${dateText(tenant.created_at)}. `, tenant.holds_jobs && "Its jobs are held until the command zkv tenants release-jobs."], "quiet"),
     element("h2", "Collections"), countsTable(["collection", "documents"], collections.map(collectionCells)),
     element("h2", tenant.at_least.length ? `The first ${number(tenant.jobs)} jobs` : "Jobs"), countsTable(["queue", "task", "state", "jobs"], jobs.map(jobCells)));
 }
 
+function showApps({sources}) {
+  $("tenant-app").replaceChildren(...sources.map(value => element("option", appIn(value), "", {value})));
+  $("tenant-app").value = tenantPlace.source;
+  $("no-apps").hidden = sources.length > 0;
+  if (!tenantPlace.source && sources.length) showTenants(queryOf(tenantPlace), false);
+}
+
 /** `isEntered`: the user comes from another page. */
-async function showTenants(query, isEntered) {
-  if (isEntered) {
-    const hash = location.hash, answer = await ask("console/tenant-apps");
-    if (answer.detail) notify(problemText(answer));
-    $("tenant-app").replaceChildren(...(answer.sources ?? []).map(value => element("option", appIn(value), "", {value})));
-    if (hash !== location.hash) return;
-  }
+function showTenants(query, isEntered) {
+  if (isEntered) appsPart.load(get => get("console/tenant-apps"), showApps, {key: ""});
   const before = tenantPlace, source = query.get("source") ?? $("tenant-app").options[0]?.value;
   tenantPlace = {source, search: query.get("search") || null, sort: query.get("sort") ?? "size", name: query.get("name")};
   $("tenant-app").value = source;
@@ -69,16 +76,16 @@ async function showTenants(query, isEntered) {
   $("to-tenants").href = tenantLink();
   if (isEntered || ["source", "search", "sort"].some(part => before[part] !== tenantPlace[part])) listTenants();
   else [...$("tenant-list").rows].forEach(markSelectedTenant);
-  showTenant();
+  readTenant();
 }
 
 function applyTenantFilter(event) {
   event.preventDefault();
-  const source = $("tenant-app").value || null, name = source === tenantPlace.source ? tenantPlace.name : null;
-  const link = tenantLink({source, search: $("tenant-search").value || null, sort: $("tenant-sort").value, name});
+  const source = $("tenant-app").value || tenantPlace.source, name = source === tenantPlace.source ? tenantPlace.name : null;
+  const link = tenantLink({source, search: $("tenant-search").value.trim() || null, sort: $("tenant-sort").value, name});
   if (link !== location.hash) return location.hash = link;
   listTenants();
-  showTenant();
+  readTenant();
 }
 
 $("tenant-filter").addEventListener("submit", applyTenantFilter);

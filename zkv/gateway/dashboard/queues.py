@@ -18,9 +18,10 @@ from zkv.core.client.large_values.reads import get_header
 from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Steps
 from zkv.core.formats import apps
-from zkv.core.shard.large_values.messages import StoredValue
-from zkv.errors import CodecError, InvalidRequest
+from zkv.errors import InvalidRequest
+from zkv.gateway.dashboard.dead_letters import listed_letter
 from zkv.gateway.dashboard.jobs import Jobs
+from zkv.gateway.dashboard.names import job_names
 from zkv.gateway.dashboard.rows import Rows
 from zkv.gateway.dashboard.sources import SearchTime, Shown, changed, scanned_page
 from zkv.gateway.dashboard.texts import bytes_of, digest_of, line_of, text_of
@@ -86,7 +87,7 @@ class Queues:
             return {"items": items, "cursor": cursor}
         page_size = limits.CONSOLE_PAGE_ITEMS + 1
         scan = Scan(self._table, prefix=rows.dead.start, cursor=cursor, page_size=page_size, headers=True)
-        page = await scanned_page(self._client, scan, lambda key, value: _letter(rows, key, value), [])
+        page = await scanned_page(self._client, scan, lambda key, value: listed_letter(rows, key, value), [])
         if isinstance(rows, TaskRows) and page["cursor"] is None:
             page["cursor"] = await run_async(self._client.ask, first_cursor(rows))
         return page
@@ -105,7 +106,8 @@ class Queues:
 
     async def activity(self, queue: str) -> Shown:
         """Return the fields of the Activity of a queue of tasks."""
-        return (await run_async(self._client.ask, read_activity(self._task_rows(queue))))._asdict()
+        found = await run_async(self._client.ask, read_activity(self._task_rows(queue)))
+        return found._replace(running=[job | job_names(job["id"]) for job in found.running])._asdict()
 
     def jobs(self, queue: str, task: str | None, state: str | None, tenant: str | None) -> Jobs:
         """Open the jobs of a queue of tasks."""
@@ -150,26 +152,4 @@ class Queues:
 
 def _letters_of_tenants(part: TaskRows, cursor: str | None) -> Steps[tuple[list[Shown], str | None]]:
     found, cursor = yield from find_records(part, None, ["dead"], cursor, limits.CONSOLE_PAGE_ITEMS)
-    return [_letter(part, one.row[0], one.row[2]) for one in found], cursor
-
-
-def _letter(rows: QueueRows, key: bytes, value: StoredValue) -> Shown:
-    """Return a dead letter's entry in a list. Its `name` is the job's id, and `body` the key of its value.
-
-    A row that is no record of a job gets an entry too, because the count of dead letters includes it.
-    """
-    job_id = line_of(key.removeprefix(rows.dead.start))
-    try:
-        record = rows.record((key, 0, first_bytes(value)))
-    except CodecError:
-        return {"name": job_id, "attempts": None, "error": "This row is no record of a job.", "body": line_of(key)}
-    return {
-        "name": record.reference if rows.partition else job_id,
-        "attempts": record.attempts,
-        "error": text_of(record.note.encode()),
-        "body": line_of(rows.body_key(record.id)),
-        "task": line_of(record.task.encode()),
-        "failed_at": record.time_ms / 1_000 or None,
-        "traceback": text_of(record.traceback.encode()),
-        "seen": digest_of(first_bytes(value)),
-    }
+    return [listed_letter(part, one.row[0], one.row[2]) for one in found], cursor

@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
-from zkv.errors import ZkvError
+from zkv.errors import Unavailable, ZkvError
 from zkv.gateway.dashboard.cluster_changes import Event, Observation, events_between, observe
 from zkv.gateway.dashboard.sources import Shown
 from zkv.gateway.http import limits
@@ -27,6 +27,7 @@ class RecentEvents:
         self._events: deque[tuple[float, Event]] = deque()
         self._observation: Observation | None = None
         self._since_s: float | None = None
+        self._looked_s = 0.0
         self._is_looking = False
 
     async def record(self) -> None:
@@ -55,7 +56,7 @@ class RecentEvents:
 
         The first state gives no events.
         """
-        before = self._observation
+        before, self._looked_s = self._observation, now_s
         self._observation = observe(state, before or Observation())
         if before is None:
             self._since_s = now_s
@@ -67,11 +68,14 @@ class RecentEvents:
     def shown(self, may_read: Callable[[str], bool], now_s: float) -> Shown:
         """Return the `events` that a user may see, the latest first, and for how long they are known.
 
-        The times are ages, because the clock of a browser can differ. `known_s` is None before the first observation.
+        The times are ages, because the clock of a browser can differ. `age_s` is that of the last observation.
+        Raises Unavailable before the first one.
         """
+        if self._since_s is None:
+            raise Unavailable("this gateway has not reached the cluster yet")
         events = [
             {"age_s": round(now_s - at_s, 1), **event._asdict()}
             for at_s, event in reversed(self._events)
             if may_read(event.table)
         ]
-        return {"events": events, "known_s": None if self._since_s is None else round(now_s - self._since_s, 1)}
+        return {"events": events, "known_s": round(now_s - self._since_s, 1), "age_s": round(now_s - self._looked_s, 1)}

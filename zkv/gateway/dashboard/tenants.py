@@ -2,6 +2,7 @@
 
 from functools import lru_cache
 from typing import Final
+from unicodedata import combining, normalize
 
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
@@ -29,12 +30,15 @@ class Tenants:
         self._overview_of = lru_cache(_APPS_KEPT)(self._new_overview)
 
     async def page(self, app: str, search: str, order: str, cursor: str | None) -> Shown:
-        """Return the next tenants whose names contain `search` in any case, and the `total` of such tenants."""
+        """Return the next tenants whose names contain `search`, and the `total` of such tenants.
+
+        The search ignores case, accents and the spaces around it.
+        """
         if order not in ORDERS:
             raise InvalidRequest(f"sort must be one of {', '.join(ORDERS)}")
-        start, text = a.number(cursor, "the cursor") or 0, _name_in(search).casefold()
+        start, text = a.number(cursor, "the cursor") or 0, _comparable(_name_in(search).strip())
         overview = await self._overview_of(app).get()
-        found = [one for one in overview.in_order(order) if text in one.name.casefold()]
+        found = [one for one in overview.in_order(order) if not text or text in _comparable(one.name)]
         end = start + limits.CONSOLE_PAGE_ITEMS
         page = {"items": [*map(_listed, found[start:end])], "cursor": str(end) if end < len(found) else None}
         return {**page, "total": len(found), "has_all_estimates": overview.has_all_estimates}
@@ -57,6 +61,10 @@ class Tenants:
 def _listed(one: Summary) -> Shown:
     at_least = ["jobs"] if one.jobs == tenant_overview.JOBS_COUNTED_MAX else []
     return one._asdict() | {"name": _line(one.name), "at_least": at_least}
+
+
+def _comparable(text: str) -> str:
+    return "".join([one for one in normalize("NFKD", text).casefold() if not combining(one)])
 
 
 def _line(name: str) -> str:

@@ -228,7 +228,7 @@ class Console:
         rules = self._access.rules
         shown = await hot_keys.readable(found, partial(call.may, Right.READ), names, self._client)
         is_valid = self._access.rules is rules and all(rights.may(Right.READ, one) for one in names.values())
-        missing = [one.node for one in nodes if not statuses.get(one.node)]
+        missing = [str(one.node) for one in nodes if not statuses.get(one.node)]
         if missing and not call.may(Right.READ, CLUSTER):
             missing = ["some nodes"]
         return _json({"keys": shown if is_valid else [], "missing": missing})
@@ -406,7 +406,7 @@ class Console:
         """
         commands, rights = MongoCommands(self._mongo, call.login, call.request.host), self._rights(call)
         found: list[Shown] = []
-        listed = await commands("admin", {"listDatabases": 1, "nameOnly": True})
+        listed = await commands("admin", {"listDatabases": 1, "nameOnly": True, "tenants": False})
         databases = [one["name"] for one in listed["databases"]]
         named = stored_database(bytes_of(call.query.get("database", "")).decode(errors="replace"))
         if tenant_of(named) is not None and rights.may_some(Right.READ, named):

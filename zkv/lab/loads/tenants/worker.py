@@ -10,6 +10,7 @@ from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import run_async
 from zkv.core.apps.queues.dispatcher import Dispatcher
 from zkv.core.apps.tasks.held import TaskJob
+from zkv.core.apps.tasks.of_tenants.shares import QUICK_MS
 from zkv.core.apps.tasks.source import task_sources
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.steps import Steps
@@ -20,6 +21,7 @@ from zkv.worker.settings import Settings
 
 _SLOTS: Final = 3
 _RETRY_S: Final = 0.2
+_SLOW_SHARE: Final = 0.1  # of the attempts; they keep their slots so long that the worker divides its slots by tenant
 _FAILURES: Final = logging.getLogger("zkv.queue")
 
 
@@ -99,6 +101,8 @@ class Worker:
             history.end(call, attempt.error)
         self._note(attempt.error)
         self._counts[f"attempts of {job.record.task}"] += 1
+        if self._records.rng.random() < _SLOW_SHARE:
+            await asyncio.sleep(QUICK_MS / 1_000)
         self._dispatcher.finish(job, ending)
         self._idle += 1
         self._has_news.set()

@@ -47,6 +47,7 @@ from tests.mutants import (
     transaction_faults,
     turn_faults,
     twin_faults,
+    watch_faults,
 )
 from tests.mutants.mutant import Mutant
 
@@ -77,6 +78,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *queue_faults.FAULTS,
     *task_faults.FAULTS,
     *tenant_faults.FAULTS,
+    *watch_faults.FAULTS,
     *age_faults.FAULTS,
     *large_value_faults.FAULTS,
     *gathering_faults.FAULTS,

@@ -17,6 +17,7 @@ EVENTS |= {matrix.QUOTA, matrix.FULL_DISK, matrix.BACKUP_POINT, matrix.MAJORITY_
 OUTCOMES = {"orders", "duplicates", "notes", "pages", "sessions", "transactions across tenants", "signups", "drops"}
 OUTCOMES |= {"refused late calls", "killed workers", "merges", "releases", "killed restores", "refused late restores"}
 OUTCOMES |= {"restores in place", "restores under another name"}
+OUTCOMES |= {"watched changes", "resumed watchers", "watchers before the collection", "watchers of replaced tenants"}
 OUTCOMES |= {f"splits {where}" for where in ("between partitions", "between tenants", "inside a tenant")}
 OUTCOMES |= {f"attempts of {task}" for task in ("book", "mail", "remind", "audit", "tick")}
 

@@ -23,6 +23,7 @@ from zkv.lab.loads.tenants.billing import NOTE, ORDER, RECEIPT, Billing, Records
 from zkv.lab.loads.tenants.history import Call, History
 from zkv.lab.loads.tenants.model import BLOCK, EXISTS, HOLDS_JOBS, YES, Dropped, Found, Present, Wrote
 from zkv.lab.loads.tenants.operations import Operator
+from zkv.lab.loads.tenants.watchers import Watchers
 from zkv.lab.loads.tenants.worker import Worker, is_caused_by_faults
 from zkv.net import machine
 
@@ -61,6 +62,7 @@ class Tenants(Load):
         self._processes: list[Billing] = []
         self._workers: list[Worker] = []
         self._numbers = 0
+        self._watchers = Watchers(self.names, rng, self.unique, self.counts)
 
     async def prepare(self) -> None:
         """Create three tenants without collections, and start a worker."""
@@ -72,12 +74,13 @@ class Tenants(Load):
             for client in self._clients
         ]
         await self.together([partial(self._create, name) for name in self.names[:3]])
+        self._watchers.prepare([billing.app for billing in self._processes])
         self._workers = [self._new_worker() for _ in range(self.rng.choice([1, 1, 1, 2]))]
 
     def steps(self) -> Sequence[Step]:
         """Return the steps of three callers, and of three operators."""
         steps = (self._visit, self._visit, self._call, self._change_tenant, self._copy_tenant, self._change_cluster)
-        return [partial(self._explained, step) for step in steps]
+        return [partial(self._explained, step) for step in (*steps, *self._watchers.steps())]
 
     @contextmanager
     def in_progress(self, name: str) -> Iterator[None]:
@@ -322,6 +325,7 @@ class Tenants(Load):
         await self.together([partial(persist, partial(self._finish_jobs, name)) for name in self.names])
         await persist(partial(self._require_jobs, stopped_s))
         await persist(self._require_upkeep)
+        await self._watchers.check()
         for (tenant_id, tick), jobs in self._records.ticks.items():
             if len(jobs) > 1:
                 self.fail(f"the tick {tick} of the tenant {tenant_id} has the jobs {sorted(jobs)}")
@@ -366,7 +370,8 @@ class Tenants(Load):
                     raise Unanswered(f"the tenant {name} has a session that has not expired")
 
     async def close(self) -> None:
-        """End the workers."""
+        """End the watchers and the workers."""
+        await self._watchers.close()
         for worker in self._workers:
             worker.kill()
 

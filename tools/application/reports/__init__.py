@@ -1,0 +1,1 @@
+"""Reports in SQL over the invoices of many tenants. See `__main__`."""

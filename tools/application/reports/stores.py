@@ -1,0 +1,108 @@
+"""The reports on each store. Both have three copies, and an index of each tenant's invoices by their time."""
+
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from decimal import Decimal
+from importlib import import_module
+from typing import Any, Final
+from uuid import UUID
+
+from pydantic import TypeAdapter
+
+from tools.application.on_postgres import WithStandbys
+from tools.application.pages.data import Invoice, Line
+from tools.application.reports.data import Account, Report, accounts
+from zkv.core.formats import apps
+from zkv.testing import Cluster
+
+Answer = list[tuple[Any, ...]]
+_APP: Final = "reports"
+_WRITERS: Final = 8
+_LINES: Final = TypeAdapter(list[Line])
+_TABLES: Final = """
+    SET TIME ZONE UTC;
+    CREATE TABLE accounts (tenant text PRIMARY KEY, plan text);
+    CREATE TABLE invoices (
+        tenant text, id uuid, customer int, state text, made timestamptz, total numeric, lines jsonb)"""
+
+
+class Zkv:
+    """An app with a typed collection for each tenant."""
+
+    def __init__(self, stack: ExitStack, stored: dict[str, list[Invoice]]) -> None:
+        self._stack, self._cluster = stack, stack.enter_context(Cluster())
+        self.connect()
+        self._accounts.insert_many(accounts([*stored]))
+        with ThreadPoolExecutor(_WRITERS) as writers:
+            list(writers.map(self._fill, stored, stored.values()))
+
+    def connect(self) -> None:
+        """Go on with a new client, which has no copy for reports yet. DuckDB is then imported."""
+        self._client = self._stack.enter_context(self._cluster.client(timeout_s=120))
+        self._app = self._client.app(_APP)
+        self._invoices = self._app.collection("invoices", Invoice, per_tenant=True, indexes=["made"])
+        self._accounts = self._app.collection("accounts", Account)
+        self._accounts.find_one()
+        self._app.sql("SELECT 1").to_list()
+
+    def split(self, shards: int) -> None:
+        """Divide the tenants evenly among this many shards."""
+        for partition in apps.partitions(_APP)[:: apps.PARTITIONS // shards][1:]:
+            self._client.split_table(apps.TABLE, apps.app_prefix(partition)[: apps.DIGITS])
+        self._cluster.wait_until_whole()
+
+    def update(self, tenant: str, invoice: UUID, total: Decimal) -> None:
+        """Change the total of an invoice."""
+        with self._app.tenant(tenant):
+            self._invoices.update_one({"id": invoice}, {"$set": {"total": total}})
+
+    def answer(self, report: Report) -> Answer:
+        """Run the query by `app.sql`."""
+        query = report.query.format(invoices="invoices", lines="unnest(lines) AS items(line)")
+        with self._app.tenant(report.tenant):
+            return [tuple(row.values()) for row in self._app.sql(query, all_tenants=report.tenant is None)]
+
+    def sums(self, report: Report) -> dict[Any, Decimal]:
+        """Run the pipeline in each of the report's tenants, and add their sums."""
+        sums = Counter[Any]()
+        for tenant in [report.tenant] if report.tenant else self._app.tenants:
+            with self._app.tenant(tenant):
+                rows = self._invoices.aggregate(report.pipeline or [])
+                sums.update({tenant if row["_id"] is None else row["_id"]: row["sum"] for row in rows})
+        return {key: Decimal(one) for key, one in sums.items()}
+
+    def _fill(self, tenant: str, invoices: list[Invoice]) -> None:
+        self._app.tenants.create(tenant)
+        with self._app.tenant(tenant):
+            self._invoices.insert_many(invoices)
+
+
+class Postgres:
+    """One table for all tenants, whose column leads the index. The lines are jsonb."""
+
+    def __init__(self, stack: ExitStack, stored: dict[str, list[Invoice]]) -> None:
+        address = WithStandbys(stack).address
+        self._connection = connection = stack.enter_context(import_module("psycopg").connect(address, autocommit=True))
+        connection.execute(_TABLES)
+        with connection.cursor().copy("COPY invoices FROM STDIN") as copy:
+            for tenant, one in ((tenant, one) for tenant, some in stored.items() for one in some):
+                lines = _LINES.dump_json(one.lines).decode()
+                copy.write_row([tenant, one.id, one.customer, one.state.value, one.made, one.total, lines])
+        with connection.cursor().copy("COPY accounts FROM STDIN") as copy:
+            for account in accounts([*stored]):
+                copy.write_row([account.tenant, account.plan])
+        connection.execute("ALTER TABLE invoices ADD PRIMARY KEY (id); CREATE INDEX ON invoices (tenant, made)")
+        connection.execute("VACUUM ANALYZE")
+
+    def update(self, tenant: str, invoice: UUID, total: Decimal) -> None:
+        """Change the total of an invoice."""
+        self._connection.execute(
+            "UPDATE invoices SET total = %s WHERE id = %s AND tenant = %s", [total, invoice, tenant]
+        )
+
+    def answer(self, report: Report) -> Answer:
+        """Run the query, with a filter for its tenant."""
+        own = f"(SELECT * FROM invoices WHERE tenant = '{report.tenant}') AS invoices" if report.tenant else "invoices"
+        lines = "jsonb_to_recordset(lines) AS line(count int, price numeric)"
+        return list(self._connection.execute(report.query.format(invoices=own, lines=lines)))

@@ -106,8 +106,9 @@ def test_a_document_that_the_model_could_not_read_is_rejected(
         tickets.insert_one(Ticket(9))
         tickets.delete_many({})
     lines = [{"id": 1, "made": made}, {"made": made}, {"id": "x", "made": made}, {"id": 4}]
+    lines += [{"id": 5.0, "made": made}, {"id": "6", "made": "2027-01-01T00:00:00Z"}]
     status, told = command("import a.jsonl --documents crm.tickets", "\n".join(map(json.dumps, lines)))
-    assert (status, tickets.find().to_list()) == (1, [Ticket(1)])
+    assert (status, tickets.find(sort="id").to_list()) == (1, [Ticket(1), Ticket(5), Ticket(6)])
     for reason in ("it lacks `id`", '`_id` is "x", not of the type int', "it lacks `made`", "--raw"):
         assert reason in told
     assert command("import a.jsonl --documents crm.tickets --raw")[0] == 0

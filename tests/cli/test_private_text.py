@@ -94,6 +94,6 @@ def test_terminal_gets_escapes_and_a_pipe_the_bytes(monkeypatch: pytest.MonkeyPa
     assert output_of(monkeypatch, "get", "k", "--file", "-", is_terminal=True) == shown
     as_json = output_of(monkeypatch, "get", "text", "--json", is_terminal=True)
     assert (json.loads(as_json)["value"], b"\\u009b\\u202e" in as_json) == (TEXT[:-2].decode(), True)
-    for words in (["scan"], ["export", "--format", "csv"], ["get", "\x1b[2J"]):
+    for words in (["scan"], ["export", "--format", "csv", "--without-ttls"], ["get", "\x1b[2J"]):
         text = output_of(monkeypatch, *words, is_terminal=True)
         assert (b"\\x1b[2J" in text, b"\x1b[2J" in text) == (True, False), words

@@ -134,7 +134,7 @@ def test_commands_copy_large_values(cluster: Cluster, tmp_path: Path) -> None:
         assert client.get_entry("film", table="files").ttl_s > 80_000
         assert [client.documents("shop")["pages"].find_one({}) == {"_id": 1, "page": PAGE}] == [True]
         for form in ("tsv", "csv", "jsonl"):
-            zkv(cluster, "export", copy, "--table", "files", "--format", form)
+            zkv(cluster, "export", copy, "--table", "files", "--format", form, "--without-ttls")
             client.mdelete(["film", "small"], table="files")
             zkv(cluster, "import", copy, "--table", "files", "--format", form)
             assert [dict(client.scan(table="files")) == {b"film": FILM, b"small": b"x"}] == [True]

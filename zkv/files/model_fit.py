@@ -1,8 +1,8 @@
 """Makes the documents of an import fit the outlines of their collection's models, or says why one does not."""
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from datetime import date, datetime, time
-from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID, uuid4
 
@@ -22,14 +22,14 @@ _NEW_IDS: Final[dict[tuple[str, ...], Callable[[], object]]] = {
     ("uuid",): lambda: Binary.from_uuid(uuid4()),
     ("text",): lambda: str(ObjectId()),
 }
-_FROM_TEXT: Final[dict[str, Callable[[str], object]]] = {  # a model also reads these texts
+_FROM_TEXT: Final[dict[str, Callable[[str], object]]] = {
     "int": int,
     "float": float,
-    "decimal": Decimal,
-    "uuid": UUID,
+    "decimal": Decimal128,
     "objectid": ObjectId,
     "date": datetime.fromisoformat,
-    "day": date.fromisoformat,
+    "uuid": lambda text: Binary.from_uuid(UUID(text)),
+    "day": lambda text: datetime.combine(date.fromisoformat(text), time()),
 }
 _SHOWN_CHARACTERS_MAX: Final = 40
 
@@ -100,9 +100,11 @@ class ModelFit:
             if name not in document:
                 if field.is_required:
                     raise _Misfit(f"it lacks `{path}`, which has no plain default")
-            elif reason := _misfit(document[name], field):
+                continue
+            document[name] = _converted(document[name], field.types)
+            if reason := _misfit(document[name], field):
                 raise _Misfit(f"`{path}` is {extended_json(document[name])[:_SHOWN_CHARACTERS_MAX]}, not {reason}")
-            elif field.fields and isinstance(document[name], dict):
+            if field.fields and isinstance(document[name], dict):
                 document[name] = self._object(document[name], field.fields, f"{path}.")
         return document
 
@@ -151,24 +153,29 @@ def _misfit(value: Any, field: FieldOutline) -> str:
     return "" if any(_has_type(value, kind) for kind in field.types) else f"of the type {' or '.join(field.types)}"
 
 
+def _converted(value: Any, types: tuple[str, ...]) -> Any:
+    """Return a value of another type as one of these, if it is their text or a whole number such as 12.0."""
+    if any(_has_type(value, kind) for kind in types):
+        return value
+    for kind in types:
+        with suppress(ValueError, ArithmeticError, InvalidId):
+            if isinstance(value, str) and kind in _FROM_TEXT:
+                return _FROM_TEXT[kind](value)
+            if isinstance(value, float) and kind == "int" and value.is_integer():
+                return int(value)
+    return value
+
+
 def _has_type(value: Any, kind: str) -> bool:
-    if isinstance(value, str):
-        return kind == "text" or (kind in _FROM_TEXT and _parses(value, kind))
     if isinstance(value, bool):
         return kind == "bool"
-    if isinstance(value, int | float | Decimal128):
-        number = value.to_decimal() if isinstance(value, Decimal128) else Decimal(value)
-        return kind in ("float", "decimal") or (kind == "int" and number.is_finite() and number == int(number))
+    if isinstance(value, int):
+        return kind in ("int", "float", "decimal") and -(2**63) <= value < 2**63
+    if isinstance(value, float | Decimal128):
+        return kind in ("float", "decimal")
     if isinstance(value, datetime):
         return kind == "date" or (kind == "day" and value.time() == time())
     if isinstance(value, Binary):
         return kind == "uuid" and value.subtype == UUID_SUBTYPE
-    return isinstance(value, {"objectid": ObjectId, "uuid": UUID, "array": list, "object": dict}.get(kind, ()))
-
-
-def _parses(text: str, kind: str) -> bool:
-    try:
-        _FROM_TEXT[kind](text)
-    except (ValueError, ArithmeticError, InvalidId):
-        return False
-    return True
+    classes = {"text": str, "objectid": ObjectId, "uuid": UUID, "array": list, "object": dict}
+    return isinstance(value, classes.get(kind, ()))

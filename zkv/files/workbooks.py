@@ -152,15 +152,15 @@ def _convert(file: IO[bytes], table: IO[bytes], reading: Reading, typing: Typing
             table.write(write_csv(texts[0].encode(), texts[1].encode()) if is_pair else _csv_line(texts))
             if number <= reading.skipped_lines or not any(texts):
                 continue
-            if not titles:
-                titles = list(
-                    reading.fields or ([f"field{at}" for at in range(len(texts))] if reading.header is False else texts)
-                )
-                if reading.header or (reading.header is None and reading.fields is None):
-                    continue
-            for place, cell in enumerate(cells):
-                if texts[place] and texts[place].strip() not in typing.nulls:
-                    seen.setdefault(place, set()).add({"n": "", "b": "bool"}.get(cell.data_type, _date_or_text(cell)))
+            is_header = not titles and (reading.header or (reading.header is None and reading.fields is None))
+            titles = titles or list(
+                reading.fields or (texts if is_header else map("field{}".format, range(len(texts))))
+            )
+            filled = [
+                at for at, text in enumerate(texts) if text and not is_header and text.strip() not in typing.nulls
+            ]
+            for place in filled:
+                seen.setdefault(place, set()).add(_type_of(cells[place]))
     types = {title.strip(): _common(seen.get(place, {""})) for place, title in enumerate(titles)}
     own = {
         _unescaped(name.removeprefix(_TYPE_OF)): kind for name, kind in properties.items() if name.startswith(_TYPE_OF)
@@ -169,8 +169,8 @@ def _convert(file: IO[bytes], table: IO[bytes], reading: Reading, typing: Typing
     return _Found(header, {title: kind for title, kind in (types | own).items() if kind})
 
 
-def _date_or_text(cell: Any) -> str:
-    return "date" if isinstance(cell.value, datetime) else TEXT
+def _type_of(cell: Any) -> str:
+    return "date" if isinstance(cell.value, datetime) else {"n": "", "b": "bool"}.get(cell.data_type, TEXT)
 
 
 def _common(kinds: set[str]) -> str:

@@ -1,10 +1,10 @@
 """`zkv export`: write the rows of a table, the documents of a collection, or the keys of Redis to a file."""
 
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
 from functools import partial
-from typing import Annotated, NamedTuple
+from typing import Annotated, BinaryIO, NamedTuple
 
 import typer
 
@@ -115,15 +115,19 @@ def _export_documents(
         with writing(path) as target, progress("documents exported", None, None) as report:
             documents = counted(_exact_documents(client, name, collection), report)
             if form is None:
-                from zkv.files.workbooks import write_workbook
-
-                with document_table(documents, notes.append) as cells:
-                    write_workbook(target, cells.types, cells.rows)
+                _write_sheet(target, documents, notes.append)
             else:
                 target.writelines(write_documents(documents, form, notes.append))
             target.flush()
     for text in notes:
         note(f"zkv: {text}")
+
+
+def _write_sheet(target: BinaryIO, documents: Iterable[Document], tell: Callable[[str], None]) -> None:
+    from zkv.files.workbooks import write_workbook
+
+    with document_table(documents, tell) as cells:
+        write_workbook(target, cells.types, cells.rows)
 
 
 def _exact_documents(client: zkv.Client, database: str, collection: str) -> Iterator[Document]:

@@ -5,7 +5,7 @@ from tests.mutants.mutant import Edit, Mutant
 _CHANGES = ("tests/core/shard/test_changefeed.py",)
 _UNTRIED = "the tests show it at once"
 
-FAULTS = (
+FAULTS: tuple[Mutant, ...] = (
     Mutant(
         "changefeed ignores dropped changes",
         "36",
@@ -106,5 +106,83 @@ FAULTS = (
         seeds=0,
         tests=("tests/sim/test_feed_starts.py",),
         why=_UNTRIED,
+    ),
+)
+
+
+def _of_collections(name: str, rule: str, breaks: str, edit: Edit) -> Mutant:
+    tests = ("tests/sim/test_collection_history.py", "tests/sim/test_followers_amid_faults.py")
+    return Mutant(name, rule, breaks, (edit,), seeds=0, tests=tests, why="these tests are its simulations")
+
+
+_HISTORY, _DROPPED = "zkv/core/shard/changefeed/history.py", "zkv/core/shard/changefeed/dropped_groups.py"
+_READS, _FOLLOWER = "zkv/core/node/changefeeds/change_reads.py", "zkv/core/client/changefeeds/follower.py"
+_MISSES = "a watcher misses changes without an error"
+FAULTS += (
+    _of_collections(
+        "drop does not list its key groups",
+        "36",
+        _MISSES,
+        Edit(_HISTORY, "self.dropped_groups.add(entry.drop.groups)", "pass"),
+    ),
+    _of_collections(
+        "drop without key groups is not noted",
+        "36",
+        _MISSES,
+        Edit(_HISTORY, "self.dropped_groups.give_up(self._main.dropped)", "pass"),
+    ),
+    _of_collections(
+        "full record of dropped groups forgets silently",
+        "36",
+        _MISSES,
+        Edit(_DROPPED, "return list(listed.items()), version", "return list(listed.items()), 0"),
+    ),
+    _of_collections(
+        "merge forgets the dropped groups of its source",
+        "36",
+        _MISSES,
+        Edit(_DROPPED, "*_listed(self._record), *_listed(theirs)", "*_listed(self._record)"),
+    ),
+    _of_collections(
+        "index outlasts a merge",
+        "36",
+        _MISSES,
+        Edit(_HISTORY, "self.index = None\n        self.dropped_groups.merge", "self.dropped_groups.merge"),
+    ),
+    _of_collections(
+        "unfinished index serves an earlier position",
+        "36",
+        _MISSES,
+        Edit("zkv/core/shard/changefeed/page.py", " and history.index.after < version_at(position)", ""),
+    ),
+    _of_collections(
+        "drop is logged before the index is complete",
+        "36",
+        _MISSES,
+        Edit("zkv/core/node/changefeeds/history_options.py", " or not history.is_indexed", ""),
+    ),
+    _of_collections(
+        "write does not wake the watcher of its collection",
+        "36",
+        _MISSES,
+        Edit("zkv/core/node/changefeeds/waiting_reads.py", "changed_after(self._seen)", "changed_after(counter)"),
+    ),
+    _of_collections(
+        "refresh ignores locks",
+        "96",
+        "a report lacks an acknowledged transaction",
+        Edit(_READS, "set() if group.until else writers_of(machine, selection_of(machine, group))", "set()"),
+    ),
+    _of_collections(
+        "refresh cuts before all shards are resolved",
+        "96",
+        "a report has half of a transaction",
+        Edit(_FOLLOWER, "if one.resolved < cut]", "if False]"),
+    ),
+    _of_collections(
+        "refresh ends after its first page",
+        "96",
+        "a report lacks acknowledged writes",
+        Edit(_FOLLOWER, "is_of_pass and not page.has_more", "is_of_pass"),
     ),
 )

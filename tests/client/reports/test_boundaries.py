@@ -93,6 +93,13 @@ def test_values_must_match_the_parameters(app: zkv.App, values: object) -> None:
         app.sql("SELECT ?", values).to_list()
 
 
+def test_report_does_not_see_the_values_of_an_earlier_one(app: zkv.App) -> None:
+    assert only(app.sql("SELECT ?", ["private"])) == "private"
+    with pytest.raises(zkv.InvalidRequest) as refused:
+        app.sql("SELECT COLUMNS(getvariable('value0')) FROM range(1)")
+    assert "private" not in str(refused.value)
+
+
 def test_function_of_a_transaction_cannot_report(app: zkv.App) -> None:
     earlier = app.sql("SELECT 1")
 

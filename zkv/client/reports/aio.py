@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Hashable
 from concurrent import futures
-from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 from math import isfinite
@@ -84,12 +83,10 @@ async def _in_thread(work: Callable[[], R], deadline: Deadline) -> R:
 
 
 def _complete(outcome: futures.Future[R], work: Callable[[], R]) -> None:
-    with suppress(BaseException):  # the caller gets it
-        try:
-            outcome.set_result(work())
-        except BaseException as error:
-            outcome.set_exception(error)
-            raise
+    try:
+        outcome.set_result(work())
+    except BaseException as error:
+        outcome.set_exception(error)
 
 
 def _cancel(outcome: futures.Future[Any], deadline: Deadline) -> None:

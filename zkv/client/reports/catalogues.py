@@ -60,7 +60,7 @@ class Catalogue:
                     raise InvalidRequest(f"the report has the table {found}", advice="rename a collection")
                 self._add(_table_of(declared, name, per_tenant))
             except InvalidRequest as error:
-                self._refused[name.lower()] = error
+                self._refused[name.lower()] = error.with_effect("none")  # without the frames, which have the app
 
     def plan(self, query: str, parameters: Parameters) -> Plan:
         """Check a query, unless that was done. Raises InvalidRequest."""
@@ -141,7 +141,8 @@ class _Planner:
                 self._tables[name] = ""
                 connection.execute(f"CREATE TABLE {quoted(name)} ({tables[name]})")
                 self._tables[name] = tables[name]
-            yield connection
+            with connection.cursor() as own:  # its variables, which have the values of a report, end with it
+                yield own
 
 
 _planners: Final = guards.PerProcess(_Planner)

@@ -1,7 +1,7 @@
 """The copy of some collections of one tenant, of all, or of none, in an instance of DuckDB of its own."""
 
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import count
@@ -50,13 +50,15 @@ class Copy:
                 table.written = 0
         return self._used_bytes + written
 
-    def need(self, needs: Sequence[Need]) -> None:
-        """Begin to load each table that is absent or lacks a column. It keeps the columns of earlier reports."""
+    def lacks(self, need: Need) -> bool:
+        """Whether the table is absent, or lacks a column."""
+        loaded = self._loaded(need.table)
+        return loaded is None or any(one.name not in loaded for one in need.used)
+
+    def load(self, needs: Sequence[Need]) -> None:
+        """Begin a new load of these tables. They keep the columns of earlier reports."""
         for need in needs:
-            name, old = need.table.name, self.tables.get(need.table.name)
-            loaded = old.digits.keys() if old and old.need.table == need.table else None
-            if loaded is not None and all(one.name in loaded for one in need.used):
-                continue
+            name, loaded = need.table.name, self._loaded(need.table)
             self.release([one for one in self.tables if one.lower() == name.lower()])
             used = [one for one in need.columns if one in need.used or one.name in (loaded or ())]
             has_tenant = self._scope.all_tenants and need.table.per_tenant
@@ -94,7 +96,7 @@ class Copy:
             table = self.tables[need.table.name]
             table.require_fit(need.used)
             self.is_sound = False
-            table.show(digits)
+            table.show(digits if any(one.type.has_decimals for one in need.used) else None)
             self.is_sound = True
 
     def query(self, plan: Plan, parameters: Parameters, fetch: Callable[[Query], T], deadline: Deadline) -> T:
@@ -112,6 +114,11 @@ class Copy:
                 connection.execute(self._rollback)
                 self.instance.set("max_execution_time", 0)
                 self.is_sound = True
+
+    def _loaded(self, table: Table) -> Container[str] | None:
+        """Return the names of the loaded columns, or None unless the copy has the table as it is declared."""
+        stored = self.tables.get(table.name)
+        return stored.digits if stored is not None and stored.need.table == table else None
 
     def _change_tenants(self, changes: Mapping[str, bool | None]) -> None:
         rows = json.dumps([{TENANT: name, "held": held} for name, held in changes.items()])

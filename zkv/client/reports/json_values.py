@@ -27,7 +27,7 @@ def as_json(stored: Any, shape: Shape, values: Values) -> Any:
     if kind in _AS_STORED:
         return stored
     if kind is list:
-        items = shape.items if shape.items.options and shape is not ANY else ANY
+        items = shape.items if shape.items.options and shape is not ANY else shape
         return [as_json(one, items, values) for one in stored]
     if kind is dict or kind is DBRef:
         return _object(stored if kind is dict else dict(stored.as_doc()), shape, values)

@@ -18,9 +18,9 @@ from zkv.client.reports.requests import ReportRequest, Surroundings
 from zkv.client.reports.results import Query
 from zkv.core.client.computation import rely_on_row, running
 from zkv.core.formats import apps, collection_ids, tenants
-from zkv.documents.store.following.batches import Moment, Scope
+from zkv.documents.store.following.batches import Batch, Moment, Scope
 from zkv.documents.store.following.follower import Follower
-from zkv.errors import InvalidRequest, Timeout, TooLarge, ZkvError
+from zkv.errors import AccessDeniedError, InvalidRequest, Timeout, TooLarge, ZkvError
 
 T = TypeVar("T")
 
@@ -82,15 +82,28 @@ class CheckedReport:
 
     def _refresh(self, around: Surroundings, copy: Copy) -> Moment:
         """Apply batches until the copy has each commit that was acknowledged by now."""
-        with self._pool.working(copy, around.deadline):
-            copy.need(self._plan.needs)
+        if lacking := list(filter(copy.lacks, self._plan.needs)):
+            with self._pool.working(copy, around.deadline):
+                copy.load(lacking)
         copy.source.begin()
         while True:
-            batch = around.perform(copy.source.next_batch())
+            batch = self._next_batch(around, copy)
             with self._pool.working(copy, around.deadline):
                 copy.apply(batch)
             if batch.moment is not None:
                 return batch.moment
+
+    def _next_batch(self, around: Surroundings, copy: Copy) -> Batch:
+        """A collection that the source refuses leaves the copy, so that it fails only the reports that read it."""
+        try:
+            return around.perform(copy.source.next_batch())
+        except (InvalidRequest, AccessDeniedError):
+            others = copy.tables.keys() - {one.table.name for one in self._plan.needs}
+            with self._pool.working(copy, around.deadline):
+                copy.release(list(others or copy.tables))
+            if not others:
+                raise
+        return self._next_batch(around, copy)
 
     def _bind(self, copy: Copy, moment: Moment) -> None:
         """Keep the block to one tenant. The result of a running cached function ends with each tenant that it reads."""

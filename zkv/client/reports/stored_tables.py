@@ -15,7 +15,7 @@ import msgspec
 
 from zkv.client.reports.catalogues import TENANT, Need
 from zkv.client.reports.columns import Column, Misfit, quoted
-from zkv.client.reports.decimals import Digits
+from zkv.client.reports.decimals import Digits, widest
 from zkv.client.reports.instances import duckdb
 from zkv.documents.scalars.types import shown
 from zkv.documents.store.following.batches import Part, Rows
@@ -90,12 +90,12 @@ class StoredTable:
                 raise CodecError(what, table=self.need.table.name, advice=advice)
             self._suspects.remove(name)
 
-    def show(self, digits: Digits) -> None:
-        """Let the view have all columns in their order. `digits` must cover those that the report reads."""
+    def show(self, digits: Digits | None) -> None:
+        """Let the view have all columns in their order. `digits` cover the decimals that a report reads, if any."""
         self._adapt()
-        if self._view == digits.sql:
+        if self._view is not None and (digits is None or self._view == digits.sql):
             return
-        values = {}
+        digits, values = digits or widest([]), {}
         for place, column in self._columns.items():
             wanted = column.type.sql(digits)
             values[column.name] = place if self._types[place] == wanted else f"CAST({place} AS {wanted})"

@@ -130,7 +130,7 @@ class App:
     @property
     def tenants(self) -> Tenants:
         """Creates, lists and drops the tenants of this app. See docs/guides/tenants.md."""
-        return Tenants(self._name, self._connection, self._declared)
+        return Tenants(self._name, self._connection, declared=self._declared)
 
     def tenant(self, name: "TenantName | None") -> TenantBlock:
         """Return a block in which the parts that are `per_tenant` are those of one tenant: `with app.tenant("acme"):`.

@@ -107,7 +107,7 @@ class AsyncApp:
     @property
     def tenants(self) -> AsyncTenants:
         """Creates, lists and drops the tenants of this app."""
-        return AsyncTenants(self._name, self._connection, self._declared)
+        return AsyncTenants(self._name, self._connection, declared=self._declared)
 
     def tenant(self, name: "TenantName | None") -> TenantBlock:
         return TenantBlock(self._name, name, partial(addresses_of, self.client))

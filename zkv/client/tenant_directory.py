@@ -27,7 +27,7 @@ class _Directory(Generic[C]):
     """The operations of both kinds of app."""
 
     def __init__(
-        self, app: str, connection: C, declared: Declarations, buffer: TransactionBuffer | None = None
+        self, app: str, connection: C, buffer: TransactionBuffer | None = None, declared: Declarations | None = None
     ) -> None:
         self._app = app
         self._declared = declared
@@ -44,7 +44,7 @@ class _Directory(Generic[C]):
         if self._buffer is None:
             refuse_plain_write(self._connection.ask)
         tenant, known = Tenant(self._app, name_text(name)), self._connection.known_tenants
-        if any(self._declared.per_tenant.values()):
+        if self._declared is not None and any(self._declared.per_tenant.values()):
             from zkv.client.migrations.templates import offer_templates  # the document store takes long to load
 
             store = self._connection.client.documents(self._app)._scope.store()
@@ -108,7 +108,7 @@ class Tenants(_Directory[AppConnection]):
 
     def within(self, txn: Transaction) -> "Tenants":
         """Return the tenants in a transaction, which can create one and write into it."""
-        return Tenants(self._app, self._connection, self._declared, self._joined(txn, Transaction))
+        return Tenants(self._app, self._connection, self._joined(txn, Transaction), self._declared)
 
     def __contains__(self, name: TenantName) -> bool:
         return self.exists(name)
@@ -143,7 +143,7 @@ class AsyncTenants(_Directory[AsyncAppConnection]):
         return await run_async(self._connection.ask, self._names(held))
 
     def within(self, txn: AsyncTransaction) -> "AsyncTenants":
-        return AsyncTenants(self._app, self._connection, self._declared, self._joined(txn, AsyncTransaction))
+        return AsyncTenants(self._app, self._connection, self._joined(txn, AsyncTransaction), self._declared)
 
     async def __aiter__(self) -> AsyncIterator[str]:
         for name in await self.names():

@@ -176,6 +176,9 @@ COMMANDS: Final = {
         _PROCESSES,
         "Make the documents and indexes of an app match its code, while the app runs.",
     ),
+    "sql": _Command(
+        "data.sql", "sql", _PROCESSES, "Run a report in SQL on the collections of an app, and print it or write a file."
+    ),
     "sim": _Command("lab.sim", "sim", _TOOLS, "Simulate clusters with faults and delays from a seed."),
     "sim-placement": _Command(
         "lab.sim_placement",
@@ -194,7 +197,10 @@ SHELL_COMMANDS: Final = tuple(
     name for name, one in COMMANDS.items() if one.panel in (_KEYS, _CLUSTER) and name != "shell"
 )
 # These commands only read, so their errors do not state the effect of a write.
-_READING: Final = ("get", "mget", "scan", "watch", "status", "health", "shards", "locate", "ring", "tables", "explain")
+_READING: Final = (
+    *("get", "mget", "scan", "watch", "sql"),
+    *("status", "health", "shards", "locate", "ring", "tables", "explain"),
+)
 
 
 def app_for(command_name: str) -> typer.Typer:

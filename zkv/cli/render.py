@@ -15,6 +15,12 @@ _GAP = "  "  # between two columns
 _ON_ONE_LINE = str.maketrans({"\n": "\\n", "\r": "\\r", "\t": "\\t"})
 
 
+class Number(str):
+    """The text of a number, which a table shows unchanged."""
+
+    __slots__ = ()
+
+
 class _Column:
     """One column of a table: its texts and its width."""
 
@@ -23,7 +29,7 @@ class _Column:
         self.name = name
         self.texts = [on_one_line(cell_text(cell)) for cell in cells]
         self.width = max(map(_width_of, [name, *self.texts]))
-        self.is_numeric = bool(values) and all(isinstance(cell, int | float) for cell in values)
+        self.is_numeric = bool(values) and all(isinstance(cell, int | float | Number) for cell in values)
         self.is_empty = not {*self.texts} - {"", "-"}
 
     def padded(self, text: str) -> str:

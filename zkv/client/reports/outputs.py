@@ -1,0 +1,135 @@
+"""Gives the result of a query the forms of `zkv sql`: Parquet, CSV, lines of JSON, and texts for a table.
+
+DuckDB's writers change some values silently, such as a sum of integers to a double. So each column is first cast to a
+type that the format holds exactly. The checked query is a parameter of the statement that does this.
+"""
+
+import json
+import re
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, BinaryIO, Final, NamedTuple
+
+from zkv.client.reports.columns import quoted
+from zkv.client.reports.results import Query, require_own_names
+
+_INTEGERS: Final = [sign + size for sign in ("", "u") for size in ("tinyint", "smallint", "integer", "bigint")]
+_HUGE: Final = ("hugeint", "uhugeint")
+_NUMBERS: Final = frozenset((*_INTEGERS, *_HUGE, "float", "double", "decimal"))
+_NESTED: Final = frozenset(("list", "array", "map", "struct", "tuple"))
+_ZONED: Final = {"timestamp_ns": "TIMESTAMPTZ_NS"} | dict.fromkeys(
+    ("timestamp", "timestamp_s", "timestamp_ms"), "TIMESTAMPTZ"
+)
+_ZONED_IDS: Final = ("timestamp with time zone", "timestamptz_ns")
+
+# The types that a format has. None keeps a type, and one that is absent becomes a text.
+Types = Mapping[str, str | None]
+_EVERYWHERE: Final = dict.fromkeys((*_INTEGERS, "boolean", "float", "double", "varchar", "date", "time", *_ZONED_IDS))
+_PARQUET: Final[Types] = (
+    _EVERYWHERE | dict.fromkeys(("decimal", "blob", *_ZONED)) | dict.fromkeys(_HUGE, "DECIMAL(38, 0)")
+)
+_JSON: Final[Types] = _EVERYWHERE | dict.fromkeys(_HUGE)
+_ROW_GROUP: Final = 16_384  # DuckDB keeps so many rows in memory before it writes them
+_FETCHED: Final = 2_048
+_TEXT_OR_NOT_FINITE: Final = re.compile(r'"(?:[^"\\]|\\.)*+"|(NaN|-?Infinity)')
+
+
+class Texts(NamedTuple):
+    """A whole result, in which each value is a text or None."""
+
+    columns: list[str]
+    are_numbers: list[bool]
+    rows: list[tuple[str | None, ...]]
+
+
+class _Column(NamedTuple):
+    """A column of the result. `kind` is its type in the query, and `value` an expression with the new type."""
+
+    name: str
+    kind: Any
+    value: str
+
+    @property
+    def text(self) -> str:
+        return self.json if self.kind.id in _NESTED else f"{self.value}::VARCHAR"
+
+    @property
+    def json(self) -> str:
+        if str(self.kind) == "JSON":  # `to_json` would round its numbers
+            return f"translate({self.value}::VARCHAR, chr(10) || chr(13), '  ')"
+        return f"to_json({self.value})::VARCHAR"
+
+
+def write_parquet(file: BinaryIO, query: Query) -> None:
+    """Write the result. The instance must be allowed to write `file.name`."""
+    values = [f"{one.value} AS {quoted(one.name)}" for one in _columns(query, _PARQUET)]
+    _copy(query, values, file, f"FORMAT parquet, ROW_GROUP_SIZE {_ROW_GROUP}")
+
+
+def write_csv(file: BinaryIO, query: Query) -> None:
+    """Write the result with a header. NULL is an empty field, and an empty text is `""`. See `write_parquet`."""
+    _copy(query, [f"{one.text} AS {quoted(one.name)}" for one in _columns(query, _JSON)], file, "FORMAT csv, HEADER")
+
+
+def write_jsonl(file: BinaryIO, query: Query) -> None:
+    """Write a line for each row."""
+    file.writelines(f"{line}\n".encode() for line in json_lines(query))
+
+
+def json_lines(query: Query) -> Iterator[str]:
+    """Yield an object for each row. A decimal is a text, because most readers round a number with a point."""
+    columns = _columns(query, _JSON)
+    names = [f"{json.dumps(one.name, ensure_ascii=False)}:" for one in columns]
+    result = query.connection.execute(_select([one.json for one in columns]), [query.statement.query])
+    while some := result.fetchmany(_FETCHED):
+        for row in some:
+            line = "{" + ",".join([name + (value or "null") for name, value in zip(names, row, strict=True)]) + "}"
+            yield _TEXT_OR_NOT_FINITE.sub(_in_quotes, line) if "NaN" in line or "Infinity" in line else line
+
+
+def texts(query: Query) -> Texts:
+    """Return the values as a CSV file has them."""
+    columns = _columns(query, _JSON)
+    rows = query.connection.execute(_select([one.text for one in columns]), [query.statement.query]).fetchall()
+    return Texts([one.name for one in columns], [one.kind.id in _NUMBERS for one in columns], rows)
+
+
+def _in_quotes(found: re.Match[str]) -> str:
+    return f'"{found[1]}"' if found[1] else found[0]
+
+
+def _select(values: list[str]) -> str:
+    return f"SELECT {', '.join(values)} FROM query($1)"
+
+
+def _copy(query: Query, values: list[str], file: BinaryIO, options: str) -> None:
+    statement = f"COPY ({_select(values)}) TO $2 ({options}, USE_TMP_FILE false)"
+    query.connection.execute(statement, [query.statement.query, file.name]).fetchall()
+
+
+def _columns(query: Query, types: Types) -> list[_Column]:
+    """Give each time its zone, and then each value one of these types."""
+    result = query.connection.sql(query.statement)
+    require_own_names(result.columns)
+
+    def zoned(kind: Any) -> str:
+        return _ZONED[kind.id] if kind.id in _ZONED and query.in_utc() else str(kind)
+
+    def held(kind: Any) -> str:
+        return types.get(kind.id, "VARCHAR") or zoned(kind)
+
+    return [
+        _Column(name, kind, f"CAST(CAST(#{place} AS {_type(kind, zoned)}) AS {_type(kind, held)})")
+        for place, (name, kind) in enumerate(zip(result.columns, result.types, strict=True), 1)
+    ]
+
+
+def _type(kind: Any, of_scalar: Callable[[Any], str]) -> str:
+    """Return the type with each scalar in it replaced."""
+    if kind.id not in _NESTED:
+        return of_scalar(kind)
+    if kind.id in ("list", "array"):
+        return f"{_type(kind.children[0][1], of_scalar)}[]"
+    inner = [(name, _type(one, of_scalar)) for name, one in kind.children]
+    if kind.id == "map":
+        return f"MAP({inner[0][1]}, {inner[1][1]})"
+    return f"STRUCT({', '.join(f'{quoted(name or str(at))} {one}' for at, (name, one) in enumerate(inner, 1))})"

@@ -178,6 +178,18 @@ def test_queries_that_need_what_they_read_are_not_logged(users: zkv.Collection, 
     assert caplog.messages == []
 
 
+def test_large_group_points_to_reports(users: zkv.Collection, caplog: Log, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(query_execution, "GROUPED_MIN", COUNT)
+    group = {"$group": {"_id": "$team", "sum": {"$sum": "$age"}}}
+    users.aggregate([{"$unwind": "$pets"}]).to_list()
+    for stages in [{"$match": {"age": {"$gt": 0}}}, group], [{"$unwind": "$pets"}, group], [group]:
+        users.aggregate(stages).to_list()
+    (message,) = caplog.messages
+    assert message.endswith(
+        "{} before a $group; a repeated report is faster with `app.sql`: see docs/guides/reports.md"
+    )
+
+
 def test_number_of_shapes_is_bounded(users: zkv.Collection, caplog: Log, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(slow_query_log, "_SHAPES_MAX", 3)
     for number in range(5):

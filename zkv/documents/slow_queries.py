@@ -9,6 +9,7 @@ from bson import Regex
 
 READ_MIN: Final = 1_000  # documents; a query that reads fewer is never reported
 READ_PER_RESULT_MIN: Final = 20
+GROUPED_MIN: Final = 10_000  # a `$group` of so many documents is slow even if it needs all that it reads
 _LOGICAL: Final = ("$and", "$or", "$nor")
 _RANGES: Final = ("$gt", "$gte", "$lt", "$lte", "$ne", "$nin", "$type")
 _SHAPE_LENGTH_MAX: Final = 500
@@ -29,6 +30,7 @@ class SlowQuery(NamedTuple):
 
     - `has_avoidable_reads`: many of its documents have failed a condition that an index can serve, or its limit.
     - `has_own_collation`: its collation is not the one that a new index gets by default.
+    - `is_large_group`: a `$group` has taken the `returned` documents, which are at least GROUPED_MIN.
     """
 
     collection: str
@@ -40,12 +42,13 @@ class SlowQuery(NamedTuple):
     indexes: Sequence[Spec]
     has_avoidable_reads: bool
     has_own_collation: bool
+    is_large_group: bool
 
     @property
     def shape(self) -> str:
         """The fields, operators and order. It has no values, so it is the same for all runs and safe to log."""
         order = f" sorted by {list(self.sort.items())}" if self.sort else ""
-        return f"{_shape(self.filter)}{order}"[:_SHAPE_LENGTH_MAX]
+        return f"{_shape(self.filter)}{order}{' before a $group' if self.is_large_group else ''}"[:_SHAPE_LENGTH_MAX]
 
     @property
     def advice(self) -> str:
@@ -55,6 +58,8 @@ class SlowQuery(NamedTuple):
         if missing:
             collated = " with the query's collation" if self.has_own_collation else ""
             return f"an index on {' and one on '.join(dict.fromkeys(missing))}{collated} would help"
+        if self.is_large_group:
+            return "a repeated report is faster with `app.sql`: see docs/guides/reports.md"
         if 2 * self.skip > self.read:
             return "filter for the values after the last page instead of using `skip`"
         return "add a condition that an index can serve; `explain()` shows the plan"

@@ -45,6 +45,7 @@ class Counts(NamedTuple):
     matched: int
     found: int
     has_sorted: bool
+    is_large_group: bool
 
 
 def report_slow(
@@ -58,4 +59,5 @@ def report_slow(
             is_avoidable = is_avoidable or counts.matched >= 2 * (query.skip + query.limit)
         name, is_collated = str(collection.namespace), query.collation != collection.collation
         numbers = query.skip, counts.examined, counts.found
-        report(SlowQuery(name, query.filter, query.given_sort, *numbers, keys, is_avoidable, is_collated))
+        causes = is_avoidable, is_collated, counts.is_large_group
+        report(SlowQuery(name, query.filter, query.given_sort, *numbers, keys, *causes))

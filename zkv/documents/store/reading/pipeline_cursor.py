@@ -93,6 +93,7 @@ def _documents(matches: Matches, stages: ParsedStages) -> Iterator[Item]:
     grouped = pipeline_paths(stages)
     paths = matches.used_paths = pipeline_fields(stages) if grouped is None else grouped
     decoded = exact_fields if grouped is None else exact_page
+    matches.is_grouped = "$group" in [name for name, _ in stages]
     while not matches.is_finished:
         page = yield from waiting(matches.next_page(), is_of_source=True)
         yield from matches.in_form(page, decoded(page, paths), paths)

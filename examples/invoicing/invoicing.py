@@ -6,7 +6,7 @@ from hashlib import sha256
 from typing import Annotated
 from uuid import UUID
 
-from fastapi import APIRouter, Depends, FastAPI, Header, HTTPException, Request
+from fastapi import APIRouter, Depends, FastAPI, Header, HTTPException, Query, Request
 from fastapi.encoders import jsonable_encoder
 from fastapi.responses import JSONResponse, StreamingResponse
 from pydantic import BaseModel, Field, PositiveInt
@@ -46,6 +46,14 @@ class Invoice(BaseModel):
 class Mail(BaseModel):
     number: int
     text: str
+
+
+class Standing(BaseModel):
+    customer: str
+    invoices: int
+    billed_cents: int
+    open_cents: int
+    share: float  # of all that the tenant has billed
 
 
 app = zkv.AsyncApp("invoicing")
@@ -176,6 +184,18 @@ async def open_cents_by_customer() -> dict[str, int]:
         [{"$match": {"is_paid": False}}, {"$group": {"_id": "$customer", "cents": {"$sum": "$cents"}}}]
     )
     return {row["_id"]: row["cents"] async for row in sums}
+
+
+@for_users.get("/dashboard")
+async def show_dashboard(top: Annotated[int, Query(ge=1, le=100)] = 10) -> list[Standing]:
+    """Show the tenant's largest customers. What the caller sends is a value of the query, and never its text."""
+    query = """
+        SELECT customer, count(*) AS invoices, sum(cents) AS billed_cents,
+            coalesce(sum(cents) FILTER (NOT is_paid), 0) AS open_cents,
+            sum(cents) / sum(sum(cents)) OVER () AS share
+        FROM invoices GROUP BY customer ORDER BY billed_cents DESC, customer LIMIT ?
+    """
+    return await app.sql(query, [top], into=Standing).to_list()
 
 
 api.include_router(for_users)

@@ -1,19 +1,18 @@
 """Prints the open amount of each tenant, for the operator of the service: `python report.py`."""
 
 import asyncio
-from contextlib import suppress
 
-from invoicing import app, open_cents
+from invoicing import app
 
-import zkv
+# The table `tenants` also has those without invoices. A restored copy is `held`, and must not count twice.
+OPEN_CENTS = """
+    SELECT tenant, coalesce(sum(cents) FILTER (NOT is_paid), 0) AS cents
+    FROM tenants LEFT JOIN invoices USING (tenant) WHERE NOT held GROUP BY tenant ORDER BY tenant
+"""
 
 
 async def open_cents_by_tenant() -> dict[str, int]:
-    totals = {}
-    for name in await app.tenants.names(held=False):  # without restored copies
-        with app.tenant(name), suppress(zkv.NoSuchTenant):  # it was dropped meanwhile
-            totals[name] = await open_cents()
-    return totals
+    return {row["tenant"]: row["cents"] for row in await app.sql(OPEN_CENTS, all_tenants=True).to_list()}
 
 
 if __name__ == "__main__":

@@ -2,8 +2,11 @@
 
 import asyncio
 import json
+import subprocess
+import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
@@ -80,6 +83,17 @@ def test_total_and_report_show_each_change(web: TestClient) -> None:
     assert web.get("/report", headers=ACME).json() == {"bob@example.org": 100}
 
 
+def test_dashboard_ranks_the_customers_of_its_tenant(web: TestClient) -> None:
+    assert web.get("/dashboard", headers=ACME).json() == []
+    issue(web, GLOBEX, cents=9_000)
+    issue(web, ACME, customer="bob@example.org", cents=300)
+    issue(web, ACME)
+    web.put(f"{issue(web, ACME)}/payment", headers=ACME).raise_for_status()
+    ada = {"customer": "ada@example.org", "invoices": 2, "billed_cents": 900, "open_cents": 450, "share": 0.75}
+    assert web.get("/dashboard?top=1", headers=ACME).json() == [ada]
+    assert [one["share"] for one in web.get("/dashboard", headers=ACME).json()] == [0.75, 0.25]
+
+
 def live_events(web: TestClient, user: dict[str, str], after: str = "") -> tuple[list[tuple[str, Any]], str]:
     """Read one response of the live list. Return its events with their data, and the last id."""
     text = web.get("/live", headers=user | {"Last-Event-ID": after}).text
@@ -102,6 +116,13 @@ def test_live_list_continues_with_the_changes_of_its_tenant(web: TestClient, mon
 def test_report_over_all_tenants(web: TestClient) -> None:
     issue(web, GLOBEX)
     assert asyncio.run(open_cents_by_tenant()) == {"acme": 0, "globex": 450}
+
+
+def test_command_reads_all_tenants(web: TestClient) -> None:
+    issue(web, GLOBEX)
+    query = "SELECT tenant, sum(cents) FROM invoices GROUP BY 1"
+    words = [sys.executable, "-m", "zkv", "sql", "invoicing", query, "--all-tenants"]
+    assert subprocess.check_output(words, cwd=Path(__file__).parent).split() == b"tenant sum(cents) globex 450".split()
 
 
 def test_dropped_tenant_is_gone_with_its_jobs(web: TestClient) -> None:

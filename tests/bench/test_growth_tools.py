@@ -38,6 +38,7 @@ SMALL = {
     "pipelines": ("--mb 5", ""),
     "quota": ("--quota-mb 20 --written-mb 40", "size"),
     "redis_import": ("redis-server --keys 10000", ""),
+    "reports": ("--documents 8000", ""),
     "rolling_restart": ("--missed-mb 10", ""),
     "rolling_upgrade": ("--mb 20 --missed-mb 2", ""),
     "shop": ("DIRECTORY --rounds 5 --round-s 4 --orders 40", "growth"),

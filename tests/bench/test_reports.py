@@ -25,7 +25,6 @@ def test_each_report_is_measured() -> None:
     assert sum("zkv_ms" in one for one in results.values()) == 2 * (10 + 4)
 
 
-@pytest.mark.parametrize("size", ["--documents 8000", "--tenants 20"])
-def test_the_memory_of_reports_is_measured(size: str) -> None:
-    result = result_of(f"tools.growth.reports {size}")
+def test_the_memory_for_tenants_is_measured() -> None:
+    result = result_of("tools.growth.reports --tenants 20")
     assert 0 < result["peak_mb"] <= result["bound_mb"]

@@ -16,19 +16,23 @@ import json
 import os
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from functools import partial
 from multiprocessing import get_context
-from typing import Final
+from typing import Final, TypeVar
+
+from bson import Decimal128, encode
 
 import zkv
 from tools.growth.usage import usage_of
 from zkv.client.reports.limits import MEMORY_BYTES_MAX
 from zkv.client.reports.pool import MEMORY_VARIABLE
+from zkv.documents.store.layout.id_field import encoded_id
+from zkv.documents.store.layout.keys import COUNT, DOCUMENT, TABLE
 from zkv.testing import Cluster
 
 _MB: Final = 1024 * 1024
@@ -39,6 +43,7 @@ _OF_TENANT: Final = 10  # documents
 _WRITERS, _WRITER_THREADS, _READER_THREADS = 2, 16, 4
 _SLOWDOWN_MAX: Final = 1.5
 
+T = TypeVar("T")
 Job = tuple[str, range]  # a tenant, and the ids of documents
 
 
@@ -58,12 +63,11 @@ class _Program:
         self.app = client.app("growth")
         self._invoices = self.app.collection("invoices", Invoice, per_tenant=True)
 
-    def write(self, job: Job) -> None:
+    def create(self, job: Job) -> None:
         tenant, ids = job
-        if not ids.start:
-            self.app.tenants.create(tenant)
+        self.app.tenants.create(tenant)
         with self.app.tenant(tenant):
-            self._invoices.insert_many([Invoice(n, _START + timedelta(minutes=n), Decimal(n).scaleb(-2)) for n in ids])
+            self._invoices.insert_many(list(map(_invoice, ids)))
 
     def report(self, job: Job) -> None:
         tenant, ids = job
@@ -73,9 +77,26 @@ class _Program:
             sys.exit(f"the report of {tenant} is wrong: {rows}")
 
 
-def _write(address: str, threads: int, jobs: Sequence[Job]) -> None:
-    with zkv.connect(address, timeout_s=120) as client, ThreadPoolExecutor(threads) as writers:
-        list(writers.map(_Program(client).write, jobs))
+def _invoice(id: int) -> Invoice:
+    return Invoice(id, _START + timedelta(minutes=id), Decimal(id).scaleb(-2))
+
+
+def _create_tenants(address: str, jobs: Sequence[Job]) -> None:
+    with zkv.connect(address, timeout_s=120) as client, ThreadPoolExecutor(_WRITER_THREADS) as writers:
+        list(writers.map(_Program(client).create, jobs))
+
+
+def _add_rows(address: str, batches: Sequence[range]) -> None:
+    """Add documents to the only collection. Its rows are written directly, because `insert_many` would take minutes."""
+    with zkv.connect(address, timeout_s=120) as client:
+        first = b"/" + DOCUMENT + encoded_id(0)
+        bucket = next(key for key, _ in client.scan(table=TABLE) if key.endswith(first)).removesuffix(first) + b"/"
+        for ids in batches:
+            documents = [
+                {"_id": one.id, "made": one.made, "total": Decimal128(one.total)} for one in map(_invoice, ids)
+            ]
+            client.mput({bucket + DOCUMENT + encoded_id(one["_id"]): encode(one) for one in documents}, table=TABLE)
+            client.increment(bucket + COUNT, len(ids), table=TABLE)
 
 
 def _report(address: str, jobs: Sequence[Job]) -> dict[str, float]:
@@ -90,21 +111,24 @@ def _report(address: str, jobs: Sequence[Job]) -> dict[str, float]:
     return {"seconds": round(seconds, 2), "peak_mb": (after.peak_bytes - before.memory_bytes) // _MB}
 
 
-def _measure(address: str, written: Sequence[Job], reported: Sequence[Job], threads: int) -> dict[str, float]:
-    """Write in several processes, and then report in a new one. The first job creates what the others share."""
+def _measure(
+    address: str, write: Callable[[str, Sequence[T]], None], written: Sequence[T], reported: Sequence[Job]
+) -> dict[str, float]:
+    """Write in several processes, and then report in a new one."""
     began_s = time.monotonic()
-    _write(address, 1, written[:1])
-    with ProcessPoolExecutor(_WRITERS, get_context("spawn"), max_tasks_per_child=1) as processes:
-        list(processes.map(partial(_write, address, threads), [written[1 + at :: _WRITERS] for at in range(_WRITERS)]))
-        print(f"written in {time.monotonic() - began_s:.1f} s", flush=True)
-        return processes.submit(_report, address, reported).result()
+    with ProcessPoolExecutor(_WRITERS, get_context("spawn")) as writers:
+        list(writers.map(partial(write, address), [written[at::_WRITERS] for at in range(_WRITERS)]))
+    print(f"written in {time.monotonic() - began_s:.1f} s", flush=True)
+    with ProcessPoolExecutor(1, get_context("spawn")) as reader:
+        return reader.submit(_report, address, reported).result()
 
 
 def _documents(address: str, count: int) -> dict[str, float]:
+    _create_tenants(address, [("large", range(1))])
     each_us = []
-    for ids in (range(count // 8), range(count // 8, count)):
-        batches = [("large", ids[at : at + _BATCH]) for at in range(0, len(ids), _BATCH)]
-        result = _measure(address, batches, [("large", range(ids.stop))], 1)
+    for ids in (range(1, count // 8), range(count // 8, count)):
+        batches = [ids[at : at + _BATCH] for at in range(0, len(ids), _BATCH)]
+        result = _measure(address, _add_rows, batches, [("large", range(ids.stop))])
         each_us.append(round(result["seconds"] / ids.stop * 1e6, 1))
         print(f"{ids.stop} documents: {each_us[-1]} µs for each, peak_mb {result['peak_mb']}", flush=True)
     return result | {"document_us": each_us[1], "slowdown": round(each_us[1] / each_us[0], 2)}
@@ -112,7 +136,8 @@ def _documents(address: str, count: int) -> dict[str, float]:
 
 def _tenants(address: str, count: int) -> dict[str, float]:
     jobs = [(f"tenant{number}", range(_OF_TENANT)) for number in range(count)]
-    return _measure(address, jobs, jobs, _WRITER_THREADS)
+    _create_tenants(address, jobs[:1])  # it also creates the table
+    return _measure(address, _create_tenants, jobs[1:], jobs)
 
 
 def main() -> None:

@@ -86,7 +86,7 @@ class _SnapshotReport(ReportRequest):
         super().__init__(
             app.name, app._connection, app._declared, query, (), None, all_tenants=all_tenants, timeout_s=None
         )
-        self._checked, self._lines = checked(self), ProgressLines()
+        self._ask, self._checked, self._lines = app._connection.ask, checked(self), ProgressLines()
         self._source: SnapshotSource | None = None
 
     def require_tenant(self, table: str) -> None:
@@ -103,14 +103,14 @@ class _SnapshotReport(ReportRequest):
         finally:
             if self._source is not None:
                 with suppress(ZkvError):  # the nodes also release an unused snapshot by themselves
-                    run(self._connection.ask, self._source.close())
+                    run(self._ask, self._source.close())
 
     def _open(self, store: DocumentStore, scope: Scope) -> SnapshotSource:
         self._source = SnapshotSource(store, scope)
         return self._source
 
     def _load(self, steps: Steps[Batch]) -> Batch:
-        batch = run(self._connection.ask, steps)
+        batch = run(self._ask, steps)
         assert self._source is not None
         self._lines.show(self.scope.app, *self._source.progress)
         return batch

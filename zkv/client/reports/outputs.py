@@ -28,7 +28,7 @@ _PARQUET: Final[Types] = (
     _EVERYWHERE | dict.fromkeys(("decimal", "blob", *_ZONED)) | dict.fromkeys(_HUGE, "DECIMAL(38, 0)")
 )
 _JSON: Final[Types] = _EVERYWHERE | dict.fromkeys(_HUGE)
-_ROW_GROUP: Final = 16_384  # DuckDB keeps so many rows in memory before it writes them
+_ROW_GROUP_SHARE: Final = 16  # of the memory of a query; DuckDB needs several copies of a group of rows to write it
 _FETCHED: Final = 2_048
 _TEXT_OR_NOT_FINITE: Final = re.compile(r'"(?:[^"\\]|\\.)*+"|(NaN|-?Infinity)')
 
@@ -61,8 +61,11 @@ class _Column(NamedTuple):
 
 def write_parquet(file: BinaryIO, query: Query) -> None:
     """Write the result. The instance must be allowed to write `file.name`."""
+    from zkv.client.reports.pool import pool_of_process  # it imports DuckDB
+
+    group_bytes = pool_of_process().work_bytes // _ROW_GROUP_SHARE
     values = [f"{one.value} AS {quoted(one.name)}" for one in _columns(query, _PARQUET)]
-    _copy(query, values, file, f"FORMAT parquet, ROW_GROUP_SIZE {_ROW_GROUP}")
+    _copy(query, values, file, f"FORMAT parquet, ROW_GROUP_SIZE_BYTES {group_bytes}")
 
 
 def write_csv(file: BinaryIO, query: Query) -> None:

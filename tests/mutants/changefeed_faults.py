@@ -80,11 +80,7 @@ FAULTS: tuple[Mutant, ...] = (
         "app rows share the history of documents",
         "36",
         "cached results end a change stream",
-        (
-            Edit(
-                "zkv/core/shard/changefeed/history.py", "if self.separates_apps and kind_of(key) else", "if False else"
-            ),
-        ),
+        (Edit("zkv/core/shard/changefeed/history.py", "if self.separates_apps and is_of_apps else", "if False else"),),
         seeds=0,
         tests=("tests/core/shard/test_app_history.py",),
         why=_UNTRIED,

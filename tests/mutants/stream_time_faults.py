@@ -25,7 +25,7 @@ FAULTS = (
         "96",
         "a stream returns a later event before those of a transaction",
         _PAGE,
-        "        resolved = machine.transactions.before_all(machine.transactions.writers_in(start, end), closed)",
+        "        resolved = machine.transactions.before_all(writers_of(machine, selection), closed)",
         "        resolved = closed",
     ),
     _fault(

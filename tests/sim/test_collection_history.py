@@ -9,11 +9,15 @@ import pytest
 from tests.sim.followed_tenants import PARTITION, FollowedTenants, collection, document, feed_of
 from zkv import limits
 from zkv.core.client import admin
+from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.formats import apps, tenants
 from zkv.core.formats.documents import DOCUMENTS
+from zkv.core.node.changefeeds import history_indexes
 from zkv.core.node.changefeeds.change_reads import ChangeReads
+from zkv.core.node.changefeeds.history_options import HistoryOptions
+from zkv.core.protocol.features import COLLECTION_HISTORY
 from zkv.core.shard.changefeed import history, page
-from zkv.errors import HistoryGone
+from zkv.errors import HistoryGone, Unavailable
 
 pytestmark = pytest.mark.slow
 OWN, HISTORY_BYTES = 500, 40_000
@@ -93,6 +97,33 @@ def test_thousand_busy_tenants_add_no_work_to_a_watcher_or_a_refresh(shop: Follo
     assert len(shop.keys_after(collection(OWN), untimed, times=False)) == work["changes"] == 6
 
 
+def test_feed_that_is_ahead_of_a_new_index_misses_nothing(
+    monkeypatch: pytest.MonkeyPatch, shop: FollowedTenants
+) -> None:
+    """The history of the whole table begins without an index, and the budget lets the index grow only slowly."""
+    monkeypatch.setattr(history_indexes, "STEP_ROWS", 1)
+    monkeypatch.setattr(limits, "SCAN_PAGE_ROWS_MAX", 2)
+    cursor, keys = shop.cursor_of(b""), [document(OWN, number) for number in range(50)]
+    shop.write(keys)
+    assert shop.keys_after(collection(OWN), cursor) == keys
+    follower = shop.follower(collection(OWN))
+    shop.write(keys)
+    assert shop.refreshed(follower) == keys
+
+
+@pytest.mark.usefixtures("short_history")
+def test_new_leader_logs_no_drop_before_its_index_is_complete(
+    monkeypatch: pytest.MonkeyPatch, shop: FollowedTenants
+) -> None:
+    follower = shop.follower(collection(OWN))
+    shop.write([document(OWN)])
+    shop.leader_of(document(OWN))[0].kill()
+    monkeypatch.setattr(history_indexes.HistoryIndexes, "extend", lambda *_: None)
+    shop.write([document(0)] * 24, HISTORY_BYTES // 20)
+    shop.pass_s(3)
+    assert shop.refreshed(follower) == [document(OWN)]
+
+
 def test_new_leader_reads_the_history_once_for_all_feeds(shop: FollowedTenants, work: Counter[str]) -> None:
     cursor = shop.cursor_of(collection(OWN))
     shop.write([document(one % 100) for one in range(900)])
@@ -137,6 +168,74 @@ def test_refresh_asks_each_shard_once_and_waits_for_no_entry(
         assert work["requests"] == work["looks"] == 3
 
 
+async def write_both(shop: FollowedTenants) -> None:
+    async with shop.client.transaction() as txn:
+        for tenant in (0, OWN):
+            txn.put(document(tenant), b"1", table=DOCUMENTS)
+
+
+@pytest.mark.parametrize("tenant", [0, OWN])
+def test_refresh_has_an_acknowledged_transaction_that_is_still_a_lock(shop: FollowedTenants, tenant: int) -> None:
+    shop.order(admin.split_table(DOCUMENTS, collection(OWN)))
+    follower = shop.follower(collection(tenant))
+
+    async def refresh_at_once() -> int:
+        await write_both(shop)
+        return len(await shop.steps(follower.refresh()))
+
+    assert shop.complete(refresh_at_once()) == 1
+
+
+def test_refresh_has_all_of_a_transaction_between_the_replies_of_two_shards(shop: FollowedTenants) -> None:
+    shop.order(admin.split_table(DOCUMENTS, collection(OWN)))
+    steps = shop.follower(collection(0), collection(OWN)).refresh()
+
+    async def refresh() -> list[Change]:
+        first, second = next(steps).requests
+        pages = [await shop.client.ask(first)]
+        await write_both(shop)
+        pages.append(await shop.client.ask(second))
+        try:
+            while True:
+                pages = [await shop.client.ask(request) for request in steps.send(pages).requests]
+        except StopIteration as end:
+            return end.value
+
+    assert sorted(change.key for change in shop.complete(refresh())) == [document(0), document(OWN)]
+
+
+def test_tenants_are_refused_until_all_processes_know_the_new_entries(
+    monkeypatch: pytest.MonkeyPatch, shop: FollowedTenants
+) -> None:
+    state, shared = shop.cluster.coordinator.core.state, b"0" * 16
+    with monkeypatch.context() as patch:
+        patch.setattr(HistoryOptions, "note_protocol", lambda *_: None)
+        for node in shop.cluster.nodes:
+            node.node.service.reads.changefeeds.options.knows_groups = False
+        cursor = shop.cursor_of(b"")
+        shop.write([document(OWN), shared + b"/d1"])
+        assert shop.keys_after(shared, cursor) == [shared + b"/d1"]
+        with pytest.raises(Unavailable, match=f"need protocol {state.protocol} everywhere"):
+            shop.follower(collection(OWN))
+        kept = shop.leader_of(shared)[1].history
+        assert (kept.tenant_parts, kept.dropped_groups.is_kept) == ((), False)
+    follower = shop.follower(collection(OWN))
+    shop.write([document(OWN, 1)])
+    assert shop.refreshed(follower) == [document(OWN, 1)]
+    assert shop.keys_after(collection(OWN), cursor, times=False) == [document(OWN), document(OWN, 1)]
+    with pytest.raises(HistoryGone):
+        shop.keys_after(collection(OWN), cursor)
+
+
+def test_client_sends_no_refresh_to_a_node_of_the_previous_protocol(shop: FollowedTenants, work: Counter[str]) -> None:
+    shop.write([document(OWN)])
+    for endpoint in shop.processes.program.process.router.endpoints.by_address.values():
+        endpoint.protocol = COLLECTION_HISTORY.since - 1
+    with pytest.raises(Unavailable, match="upgrade all coordinators and nodes"):
+        shop.follower(collection(OWN))
+    assert not work
+
+
 def test_shard_without_a_feed_has_no_index(shop: FollowedTenants) -> None:
     shop.order(admin.split_table(DOCUMENTS, collection(OWN)))
     shop.follower(collection(OWN))
@@ -152,8 +251,11 @@ def test_quiet_feed_keeps_its_place_through_splits_merges_failovers_and_snapshot
     late, follower = shop.cursor_of(collection(OWN)), shop.follower(collection(OWN))
     replace_history(shop)
     shop.order(admin.split_table(DOCUMENTS, collection(OWN)))
+    shop.write([document(OWN + 2)])
     replace_history(shop)
+    shop.write([document(OWN + 3)])
     shop.order(admin.merge_shards(DOCUMENTS, collection(OWN)))
+    assert shop.keys_after(collection(OWN + 3), late) == [document(OWN + 3)]
     replace_history(shop)
     emptied, machine = shop.leader_of(document(OWN))
     emptied.kill()
@@ -168,7 +270,7 @@ def test_quiet_feed_keeps_its_place_through_splits_merges_failovers_and_snapshot
     shop.write([document(OWN, 1)])
     assert shop.keys_after(collection(OWN), late) == shop.refreshed(follower) == [document(OWN, 1)]
     assert shop.keys_after(collection(OWN), late, times=False) == [document(OWN, 1)]
-    for prefix, cursor in ((collection(OWN), early), (collection(OWN + 1), late), (b"", late)):
+    for prefix, cursor in ((collection(OWN), early), (collection(OWN + 2), late), (b"", late)):
         with pytest.raises(HistoryGone):
             shop.keys_after(prefix, cursor)
 

@@ -32,7 +32,11 @@ def is_of_collection(key: bytes) -> bool:
 def is_of_documents(key: bytes) -> bool:
     """Whether the key is no app row, or belongs to a tenant's collection or to the catalogue of a partition."""
     kind = apps.kind_of(key)
-    return not kind or kind == tenants.CATALOGUE or (kind == tenants.DATA and is_of_collection(key))
+    return not kind or _has_documents(kind, key)
+
+
+def _has_documents(kind: bytes, key: bytes) -> bool:
+    return kind == tenants.CATALOGUE or (kind == tenants.DATA and is_of_collection(key))
 
 
 class DocumentLayout(Layout):
@@ -42,9 +46,12 @@ class DocumentLayout(Layout):
         super().__init__((b"gateways/",))
 
     def of_group(self, key: bytes) -> Layout:
-        if not key.startswith(b".", apps.DIGITS) or (is_of_documents(key) and apps.kind_of(key)):
+        if not key.startswith(b".", apps.DIGITS):
             return self
-        return _OF_APP_QUEUES if apps.kind_of(key) in (apps.QUEUE, apps.LAST_TICK) else _OF_OTHER_APP_ROWS
+        kind = apps.kind_of(key)
+        if _has_documents(kind, key):
+            return self
+        return _OF_APP_QUEUES if kind in (apps.QUEUE, apps.LAST_TICK) else _OF_OTHER_APP_ROWS
 
     def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
         return _DATA.match(key) is None

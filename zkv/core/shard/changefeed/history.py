@@ -42,6 +42,7 @@ from zkv.core.shard.changefeed.records import (
     encode,
     has_all,
     pack_change,
+    pack_timed_put,
     position_of,
     version_at,
     with_times,
@@ -140,9 +141,12 @@ class ChangeHistory:
         is_only_ttl: bool = False,
     ) -> None:
         """Keep one change; see StoredChange."""
-        stored = pack_change(value, last - version if last > version else 0, cause, expires_at, is_only_ttl=is_only_ttl)
-        if self.times:
-            stored = with_times(stored, self.times)
+        together = last - version if last > version else 0
+        if self.times and type(value) is bytes and not cause and expires_at is None and not is_only_ttl:
+            stored = pack_timed_put(value, together, self.times)
+        else:
+            stored = pack_change(value, together, cause, expires_at, is_only_ttl=is_only_ttl)
+            stored = with_times(stored, self.times) if self.times else stored
         engine_key = self._prefix + version.to_bytes(VERSION_BYTES, "big") + key
         sequence, index = self._main, self.index
         if self.separates_apps or index is not None:
@@ -154,10 +158,11 @@ class ChangeHistory:
                 index.add(group, version)
         changes[_moved(engine_key, sequence.offset) if sequence.offset else engine_key] = stored
         self._recent.append((engine_key, stored))
-        self._recent_bytes += len(engine_key) + len(stored)
+        size = len(engine_key) + len(stored)
+        self._recent_bytes += size
         if self._recent_bytes > RECENT_BYTES_MAX or len(self._recent) > RECENT_ROWS_MAX:
             self._forget_recent()
-        sequence.new_bytes += len(engine_key) + len(stored)
+        sequence.new_bytes += size
         if sequence.new_bytes >= self._step_bytes:
             self._end_step(sequence, version)
             self._forget_older()

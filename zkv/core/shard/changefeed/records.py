@@ -34,6 +34,7 @@ _ONLY_TTL: Final = 8
 _CAUSE_SHIFT: Final = 4
 _HAS_TIMES: Final = 128  # the change ends with its commit time and a resolved time
 _TIMES: Final = Struct(">QQ")
+_TIMED_PUT: Final = bytes([_STORED[0] | _HAS_TIMES])
 _SINGLE: Final = bytes(_TOGETHER_BYTES) + _STORED
 _DATA_AT: Final = _TOGETHER_BYTES + 1
 
@@ -188,6 +189,11 @@ def pack_change(
 def with_times(stored: bytes, times: bytes) -> bytes:
     """Return the encoded change with a result of `pack_times`."""
     return b"%b%c%b%b" % (stored[:_TOGETHER_BYTES], stored[_TOGETHER_BYTES] | _HAS_TIMES, stored[_DATA_AT:], times)
+
+
+def pack_timed_put(value: bytes, together: int, times: bytes) -> bytes:
+    """As `pack_change` and `with_times` for the most frequent change, in one step."""
+    return b"".join((together.to_bytes(_TOGETHER_BYTES, "big"), _TIMED_PUT, value, times))
 
 
 def unpack_change(position: bytes, stored: bytes) -> StoredChange:

@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from typing import Final
 
 from zkv.core.formats.collection_ids import id_of
-from zkv.core.shardmap.partitioner import after_prefix
 
 FEW_PREFIXES: Final = 16
 
@@ -46,7 +45,7 @@ class Selection:
         """Return a few ranges [start, end) that contain all wanted keys. An `end` of b"" means no end."""
         prefixes = self.prefixes
         pairs = [(one, one) for one in prefixes] if len(prefixes) <= FEW_PREFIXES else [(prefixes[0], prefixes[-1])]
-        spans = [(max(first, self.start), earliest(after_prefix(last), self.end)) for first, last in pairs]
+        spans = [(max(first, self.start), earliest(_after(last), self.end)) for first, last in pairs]
         return [(start, end) for start, end in spans if not end or start < end]
 
     def places_in(self, groups: Sequence[bytes]) -> list[range]:
@@ -60,6 +59,12 @@ class Selection:
 def earliest(*ends: bytes) -> bytes:
     """Return the lowest of these ends of ranges, of which b"" is the highest."""
     return min(filter(None, ends), default=b"")
+
+
+def _after(prefix: bytes) -> bytes:
+    """As `after_prefix` of the shard map, which a shard must not import."""
+    stem = prefix.rstrip(b"\xff")
+    return stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
 
 
 def _begins_with_any(key: bytes, prefixes: Sequence[bytes]) -> bool:

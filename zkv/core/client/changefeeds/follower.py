@@ -73,6 +73,9 @@ class Follower:
                 wanted.append(prefix)
         for one in self._ranges:
             _narrow(one, tuple(wanted))
+        # If the key is followed again, this change would come after a scan, and without the changes in between.
+        self._held = [one for one in self._held if one.key.startswith(tuple(wanted))]
+        self._held_bytes = _bytes_of(self._held)
         yield from self._start()
 
     def refresh(self) -> Steps[list[Change]]:

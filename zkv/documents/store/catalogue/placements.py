@@ -152,7 +152,7 @@ class Placements(NamedTuple):
             return (yield from read_collection(namespace, tenancy))
         if app != namespace.database:
             found = yield from read_collection(namespace, tenancy)
-            yield from self._require_per_tenant(Namespace(app, namespace.collection), is_used=found is not None)
+            yield from self.require_per_tenant(Namespace(app, namespace.collection), is_used=found is not None)
             return found
         key, has_tenants = record_key(*namespace), upkeep.app_key(app)
         rows: dict[bytes, Row | None] = dict.fromkeys([key] if self.outside or not self.refuses else [key, has_tenants])
@@ -174,7 +174,7 @@ class Placements(NamedTuple):
         if is_temporary(namespace) or not self.refuses:
             return []
         if app != namespace.database:
-            yield from self._require_per_tenant(Namespace(app, namespace.collection), creates=True)
+            yield from self.require_per_tenant(Namespace(app, namespace.collection), creates=True)
             return []
         if app in self.known.samples and not self._is_recent(self.known.samples[app][0]):
             del self.known.samples[app]
@@ -197,8 +197,11 @@ class Placements(NamedTuple):
         trim(self.known.templates, limits.CACHED_COLLECTIONS)
         return recent
 
-    def _require_per_tenant(self, namespace: Namespace, *, is_used: bool = False, creates: bool = False) -> Steps[None]:
-        """`is_used`: the tenant has the collection, which `share` rules out. So a record of any age will do."""
+    def require_per_tenant(self, namespace: Namespace, *, is_used: bool = False, creates: bool = False) -> Steps[None]:
+        """Raise InvalidRequest if the name is shared.
+
+        `is_used`: the tenant has the collection, which `share` rules out. So a record of any age will do.
+        """
         seen_ms = self.known.per_tenant_ms.get(namespace)
         if seen_ms is None or not (is_used or self._is_recent(seen_ms)):
             yield from self._outside(self._record(namespace, is_used=is_used, creates=creates))

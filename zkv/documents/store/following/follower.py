@@ -150,8 +150,9 @@ class Follower:
         notes = rows[NOTES] if self._was_cut and contents.scope.all_tenants else ()
         created = {collection_id_of(one.key) for one in notes if _creates_in_tenant(one)}
         for change in rows[INDEXES]:
-            for named in contents.by_id.get(collection_id_of(change.key), ()) if change.stored is not None else ():
-                contents.set_indexes(named, as_bytes(change.stored), followed=created)
+            for named in contents.by_id.get(collection_id_of(change.key), ()):
+                if change.stored is not None:
+                    contents.set_indexes(named, as_bytes(change.stored), followed=created)
         for change in rows[DOCUMENT]:
             for named in contents.by_id.get(collection_id_of(change.key), ()):
                 contents.set_document(named, change.key, None if change.stored is None else as_bytes(change.stored))

@@ -14,9 +14,10 @@ from zkv.core.client.scan import ScanPage
 from zkv.core.client.steps import Together
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.documents.store.following.batches import Part, Progress
+from zkv.documents.store.following.batches import Progress
 from zkv.documents.store.following.contents import Contents, Named
 from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.keys import COUNT, DOCUMENT, INDEXES
 from zkv.documents.store.layout.large_values import read_pieces
 from zkv.documents.store.layout.requests import Steps
@@ -75,13 +76,14 @@ class Loader:
         outbox.add(part, [key[1]], [content])
         return True
 
-    def take_incomplete(self) -> Part | Named | None:
+    def take_incomplete(self) -> Collection | None:
         """Return a collection whose absent rows no change has explained. The next round reads them again."""
         contents = self._contents
         unopened = [named for named in self.without_indexes if named.part is None and contents.has(named)]
         contents.unopened |= dict.fromkeys(unopened)
         self.without_indexes, self.without_pieces = [], {}
-        return next(iter(unopened or [part for part, _ in contents.outbox.large.values()]), None)
+        parts = [part for part, _ in contents.outbox.large.values()]
+        return unopened[0].collection if unopened else parts[0].collection if parts else None
 
     def _listing(self, prefix: bytes, position: bytes | None) -> _Asked:
         def take(page: ScanPage) -> None:

@@ -15,7 +15,7 @@ from zkv.errors import InvalidRequest
 def require_collections(contents: Contents, loader: Loader) -> None:
     """Raise if a name is that of a view, or if a collection lacks rows."""
     if lacking := loader.take_incomplete():
-        raise incomplete(lacking.collection.namespace)
+        raise incomplete(lacking.namespace)
     for view in contents.views.values():
         raise InvalidRequest(f"{view.namespace} is a view, which SQL cannot read", advice="use its collection")
 
@@ -31,4 +31,4 @@ def require_placements(state: StoreState, contents: Contents, shared: Iterable[s
         yield from placements.read(Namespace(app, name), NO_TENANCY)
     for name, per_tenant in contents.names.items():
         if per_tenant:
-            yield from placements._require_per_tenant(Namespace(app, name), is_used=contents.counts[name] > 0)
+            yield from placements.require_per_tenant(Namespace(app, name), is_used=contents.counts[name] > 0)

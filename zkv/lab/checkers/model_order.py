@@ -21,7 +21,7 @@ class Operation:
     """An operation of a history. `change` applies it to a state of the model, and `text` describes it in a failure.
 
     With the effect "unknown", it takes effect before `ended_ns` or never. With `repeats`, it may take effect several
-    times.
+    times. One that `only_reads` takes effect in the first state that allows it, so it adds no orders to try.
     """
 
     text: str
@@ -30,6 +30,7 @@ class Operation:
     ended_ns: int = ENDLESS_NS
     effect: Effect = "unknown"
     repeats: bool = False
+    only_reads: bool = False
 
 
 def contradiction(operations: Iterable[Operation]) -> str:
@@ -57,15 +58,21 @@ def _reachable(options: set[_Option], running: set[int], operations: Sequence[Op
 
     An option is a possible state of the model, with the running operations that have already taken effect in it.
     """
-    reached, waiting = set(options), list(options)
+    reads = {number for number in running if operations[number].only_reads}
+
+    def with_reads(state: State, done: frozenset[int]) -> frozenset[int]:
+        return done.union([number for number in reads - done if operations[number].change(state)])
+
+    reached = {(frozen, with_reads(dict(frozen), done)) for frozen, done in options} if reads else set(options)
+    waiting = list(reached)
     while waiting:
         frozen, done = waiting.pop()
-        for number in running:
+        for number in running - reads:
             operation, state = operations[number], dict(frozen)
             if (number in done and not operation.repeats) or not operation.change(state):
                 continue
             is_counted = operation.effect == "done" or not operation.repeats
-            option = frozenset(state.items()), done | {number} if is_counted else done
+            option = frozenset(state.items()), with_reads(state, done | {number} if is_counted else done)
             if option not in reached:
                 reached.add(option)
                 waiting.append(option)

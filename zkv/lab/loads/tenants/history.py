@@ -16,6 +16,7 @@ from zkv.lab.loads.tenants.model import (
     Copied,
     Dropped,
     Found,
+    Listed,
     Marked,
     Present,
     Statement,
@@ -98,4 +99,6 @@ class History:
         self.unknown += effect == "unknown"
         ended_ns = ENDLESS_NS if effect == "unknown" else self._now_ns()
         text = ", ".join([f"{type(one).__name__}{tuple(one)}" for one in statements])
-        self._operations.append(Operation(text, partial(replay, statements), began_ns, ended_ns, effect))
+        only_reads = all(isinstance(one, Found | Present | Listed) for one in statements)
+        change = partial(replay, statements)
+        self._operations.append(Operation(text, change, began_ns, ended_ns, effect, only_reads=only_reads))

@@ -140,6 +140,7 @@ nav:
           - internals/rules/redis.md
           - internals/rules/backups.md
           - internals/rules/tenants.md
+          - internals/rules/reports.md
       - internals/time-outs.md
       - internals/protocol.md
       - internals/testing.md

@@ -18,6 +18,7 @@ OUTCOMES = {"orders", "duplicates", "notes", "pages", "sessions", "transactions 
 OUTCOMES |= {"refused late calls", "killed workers", "merges", "releases", "killed restores", "refused late restores"}
 OUTCOMES |= {"restores in place", "restores under another name"}
 OUTCOMES |= {"watched changes", "resumed watchers", "watchers before the collection", "watchers of replaced tenants"}
+OUTCOMES |= {"transfers", "reports on all tenants", "reports on one tenant"}
 OUTCOMES |= {f"splits {where}" for where in ("between partitions", "between tenants", "inside a tenant")}
 OUTCOMES |= {f"attempts of {task}" for task in ("book", "mail", "remind", "audit", "tick")}
 

@@ -109,7 +109,7 @@ class Billing:
         """Return all orders, notes or receipts, as entries of the model."""
         collection = {ORDER: self._orders, NOTE: self._notes, RECEIPT: self._receipts}[prefix]
         found = await (collection if txn is None else collection.within(txn)).find().to_list()
-        entries = _entries(prefix, found)
+        entries = entries_of(prefix, found)
         call.add(Listed(self._name, prefix, entries))
         return entries
 
@@ -166,7 +166,7 @@ class Billing:
         await asyncio.sleep(self._records.rng.choice(_THINKING_S))
 
     async def _render(self) -> dict[str, str]:
-        entries = _entries(ORDER, await self._orders.find().to_list())
+        entries = entries_of(ORDER, await self._orders.find().to_list())
         await self._think()
         return entries
 
@@ -200,7 +200,7 @@ class Billing:
         self._records.ticks.setdefault((self._id, job.tick.timestamp()), set()).add(job.id)
 
 
-def _entries(prefix: str, documents: Sequence[Document]) -> dict[str, str]:
+def entries_of(prefix: str, documents: Sequence[Document]) -> dict[str, str]:
     """No state of the model has a value with two marks, so it refuses two documents of one number."""
     entries: dict[str, str] = {}
     for one in documents:

@@ -13,6 +13,7 @@ from random import Random
 from typing import Final, TypeVar
 
 from zkv.client.aio import AsyncClient
+from zkv.client.async_app import AsyncApp
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.core.formats import apps, tenants
 from zkv.core.shardmap.key_groups import group_start
@@ -23,6 +24,7 @@ from zkv.lab.loads.tenants.billing import NOTE, ORDER, RECEIPT, Billing, Records
 from zkv.lab.loads.tenants.history import Call, History
 from zkv.lab.loads.tenants.model import BLOCK, EXISTS, HOLDS_JOBS, YES, Dropped, Found, Present, Wrote
 from zkv.lab.loads.tenants.operations import Operator
+from zkv.lab.loads.tenants.reports import Reader, Reports, SqlReader
 from zkv.lab.loads.tenants.watchers import Watchers
 from zkv.lab.loads.tenants.worker import Worker, is_caused_by_faults
 from zkv.net import machine
@@ -63,6 +65,11 @@ class Tenants(Load):
         self._workers: list[Worker] = []
         self._numbers = 0
         self._watchers = Watchers(self.names, rng, self.unique, self.counts)
+        self._reports = Reports(self.names, self.history, rng, self.counts)
+
+    def new_reader(self, app: AsyncApp) -> Reader:
+        """Return what makes the reports of one process."""
+        return SqlReader(app)
 
     async def prepare(self) -> None:
         """Create three tenants without collections, and start a worker."""
@@ -75,12 +82,13 @@ class Tenants(Load):
         ]
         await self.together([partial(self._create, name) for name in self.names[:3]])
         self._watchers.prepare([billing.app for billing in self._processes])
+        await self._reports.prepare([billing.app for billing in self._processes], self.new_reader)
         self._workers = [self._new_worker() for _ in range(self.rng.choice([1, 1, 1, 2]))]
 
     def steps(self) -> Sequence[Step]:
-        """Return the steps of three callers, and of three operators."""
+        """Return the steps of three callers and three operators, and those of the watchers and reports."""
         steps = (self._visit, self._visit, self._call, self._change_tenant, self._copy_tenant, self._change_cluster)
-        return [partial(self._explained, step) for step in (*steps, *self._watchers.steps())]
+        return [partial(self._explained, step) for step in (*steps, *self._watchers.steps(), *self._reports.steps())]
 
     @contextmanager
     def in_progress(self, name: str) -> Iterator[None]:
@@ -326,6 +334,7 @@ class Tenants(Load):
         await persist(partial(self._require_jobs, stopped_s))
         await persist(self._require_upkeep)
         await self._watchers.check()
+        await self._reports.check()
         for (tenant_id, tick), jobs in self._records.ticks.items():
             if len(jobs) > 1:
                 self.fail(f"the tick {tick} of the tenant {tenant_id} has the jobs {sorted(jobs)}")

@@ -7,12 +7,14 @@ from functools import partial
 from random import Random
 from typing import Final
 
+from zkv.client.async_app import AsyncApp
 from zkv.core.client import admin
 from zkv.core.client.steps import Steps
 from zkv.core.formats import apps, tenants
 from zkv.lab.loads import kinds
 from zkv.lab.loads.load import PATIENT_S, Scale
 from zkv.lab.loads.tenants.load import Tenants
+from zkv.lab.loads.tenants.reports import CopyReader, Reader
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.coverage import Place, Shard
 from zkv.lab.sim.crossed.events import CUT_NETWORK, cut_off_leader
@@ -32,6 +34,8 @@ def tenant_limits(rng: Random, uses: Sequence[str]) -> dict[str, int]:
         "zkv.core.formats.apps.PARTITIONS": rng.choice([2, 2, 2, 4]),
         "zkv.documents.store.layout.limits.TENANT_DROP_REQUESTS": rng.choice([0, 0, 2, 200]),
         "zkv.documents.store.layout.limits.LEASE_MS": 5_000,
+        "zkv.documents.store.layout.limits.COPY_BATCH_ROWS": rng.choice([2, 10_000]),
+        "zkv.documents.store.layout.limits.COPY_SCANS_AT_ONCE": rng.choice([3, 64]),
         "QUEUE_HEAD_KEYS": rng.choice([1, 100]),
         "PART_OPERATIONS_MAX": rng.choice([4, 1_000, 1_000]),
     }
@@ -46,6 +50,9 @@ class _AimedTenants(Tenants):
         super().__init__(processes.driver, scene.world.rng(TENANTS), _SCALE, clients, app, scene.lengthened_ms(1))
         self.busy: list[str] = []
         self._scene = scene
+
+    def new_reader(self, app: AsyncApp) -> Reader:
+        return CopyReader(app, self.rng)
 
     @contextmanager
     def in_progress(self, name: str) -> Iterator[None]:

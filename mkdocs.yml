@@ -48,6 +48,7 @@ nav:
       - guides/testing-programs.md
       - guides/shop.md
       - guides/tenants.md
+      - guides/reports.md
       - guides/watching.md
       - guides/changing-an-app.md
       - guides/jobs.md

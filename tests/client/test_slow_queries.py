@@ -179,7 +179,7 @@ def test_queries_that_need_what_they_read_are_not_logged(users: zkv.Collection, 
 
 
 def test_large_group_points_to_reports(users: zkv.Collection, caplog: Log, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(query_execution, "GROUPED_MIN", COUNT)
+    monkeypatch.setattr("zkv.documents.store.reading.index_gain.GROUPED_MIN", COUNT)
     group = {"$group": {"_id": "$team", "sum": {"$sum": "$age"}}}
     users.aggregate([{"$unwind": "$pets"}]).to_list()
     for stages in [{"$match": {"age": {"$gt": 0}}}, group], [{"$unwind": "$pets"}, group], [group]:

@@ -5,7 +5,7 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from zkv.documents.query import Filter
-from zkv.documents.slow_queries import SlowQuery, indexable
+from zkv.documents.slow_queries import GROUPED_MIN, READ_PER_RESULT_MIN, SlowQuery, indexable
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.stored_documents import Stored
@@ -45,19 +45,21 @@ class Counts(NamedTuple):
     matched: int
     found: int
     has_sorted: bool
-    is_large_group: bool
+    is_grouped: bool
 
 
 def report_slow(
     state: StoreState, collection: Collection, query: Query, counts: Counts, gain: IndexGain | None
 ) -> None:
-    """Tell the environment of a query that has read many documents for each result."""
-    if (report := state.environment().report_slow) is not None:
+    """Tell the environment of a query that has read many documents for each result, or grouped very many."""
+    is_large_group = counts.is_grouped and counts.found >= GROUPED_MIN
+    is_slow = is_large_group or counts.examined >= READ_PER_RESULT_MIN * counts.found
+    if is_slow and (report := state.environment().report_slow) is not None:
         keys = [{"_id": 1}, *(one.key_pattern for one in collection.indexes if one.collation == query.collation)]
         is_avoidable = gain is not None and gain.is_worthwhile(counts.examined)
         if counts.has_sorted and query.limit:  # an index in that order would stop at the limit
             is_avoidable = is_avoidable or counts.matched >= 2 * (query.skip + query.limit)
         name, is_collated = str(collection.namespace), query.collation != collection.collation
         numbers = query.skip, counts.examined, counts.found
-        causes = is_avoidable, is_collated, counts.is_large_group
+        causes = is_avoidable, is_collated, is_large_group
         report(SlowQuery(name, query.filter, query.given_sort, *numbers, keys, *causes))

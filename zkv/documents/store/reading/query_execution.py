@@ -17,7 +17,7 @@ from zkv.documents.query import EVERYTHING, Filter, is_plain
 from zkv.documents.query.normal_form import REWRITTEN, normal_form
 from zkv.documents.query.projection import Project, plain_projection
 from zkv.documents.query.used_paths import Paths, filter_paths, sort_paths, united
-from zkv.documents.slow_queries import GROUPED_MIN, READ_MIN, READ_PER_RESULT_MIN
+from zkv.documents.slow_queries import READ_MIN
 from zkv.documents.store.catalogue.expiry import Expiry, can_expire
 from zkv.documents.store.catalogue.index_library_versions import require_readable
 from zkv.documents.store.catalogue.known_declarations import with_way_out
@@ -83,8 +83,7 @@ class Matches:
 
     plans: Sequence[Plan] = ()
     used_paths: Paths = None  # what the caller will decode of each match, if it says so
-    is_returned_whole = False
-    is_grouped = False  # the caller passes the matches to a `$group`
+    is_returned_whole = is_grouped = False  # what the caller does with the matches
     placed: Collection | None = None  # the collection, if it has a placement
     buckets: Sequence[int] = ()  # those of `placed` that can have matches
     expiry: Expiry | None = None  # the documents that the run leaves out, by the time of its beginning
@@ -342,10 +341,8 @@ class Matches:
             self.is_finished = self.is_finished or not self._left
         self._found += len(page)
         if self._examined >= READ_MIN and self.is_finished:
-            is_large_group = self.is_grouped and self._found >= GROUPED_MIN
-            if is_large_group or self._examined >= READ_PER_RESULT_MIN * self._found:
-                counts = Counts(self._examined, self._matched, self._found, self._sorted is not None, is_large_group)
-                report_slow(self._state, self._opened.collection, self._query, counts, self._gain)
+            counts = Counts(self._examined, self._matched, self._found, self._sorted is not None, self.is_grouped)
+            report_slow(self._state, self._opened.collection, self._query, counts, self._gain)
         return page
 
     def _judge_page(self, read: Sequence[Stored], discarded: int) -> None:

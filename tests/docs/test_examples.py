@@ -85,6 +85,8 @@ def test_examples_have_right_types(page: Path, tmp_path: Path) -> None:
     for block in blocks_of(page):
         if block.runs and block.language == "python":
             source += "\n" * (block.line - 1 - source.count("\n")) + block.code  # keeps the numbers of the lines
+    for name in re.findall(r"^# (\w+)\.py$", source, re.MULTILINE):  # the source already has what such a file defines
+        source = re.sub(rf"^from {name} import .*", "", source, flags=re.MULTILINE)
     (tmp_path / "example.py").write_text(source)
     options = ["--strict", "--disable-error-code=top-level-await", "--disable-error-code=await-not-async"]
     words = [sys.executable, "-m", "mypy", *options, str(tmp_path / "example.py")]

@@ -249,7 +249,7 @@ def test_tenants_with_nothing_to_do_share_their_round_trips_and_write_nothing(ap
     requests = [one for step in steps for one in getattr(step, "requests", [step])]
     assert len(steps) <= 30
     assert len(requests) <= 64 + 20 + 20 * 6
-    assert [type(one).__name__ for one in requests].count("CommitRequest") == 3  # for the shared results
+    assert [type(one).__name__ for one in requests].count("CommitRequest") == 2  # for the shared results
 
 
 def test_asyncio_runs_the_functions_in_their_tenants_and_shared_ones_in_none(app):

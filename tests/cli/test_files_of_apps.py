@@ -7,6 +7,7 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum
 from pathlib import Path
+from typing import NotRequired, TypedDict
 from uuid import UUID, uuid4
 
 import pytest
@@ -14,6 +15,7 @@ import pytest
 import zkv
 from zkv import limits
 from zkv.cli.main import run
+from zkv.documents.store.catalogue import placements
 
 pytestmark = pytest.mark.cluster
 Command = Callable[..., tuple[int, str]]
@@ -45,6 +47,21 @@ class Contact:
 class Ticket:
     id: int
     made: datetime = field(default_factory=lambda: datetime(2027, 1, 1, tzinfo=UTC))
+
+
+class Label(TypedDict):
+    text: str
+    colour: NotRequired[str | None]
+
+
+@dataclass
+class Parcel:
+    stops: list[Address] = field(default_factory=list)
+    days: dict[str, list[date]] = field(default_factory=dict)
+    label: Label | None = None
+    size: tuple[int, str] | None = None
+    phone_number: str | None = None
+    id: UUID | None = None
 
 
 @pytest.fixture
@@ -112,6 +129,66 @@ def test_a_document_that_the_model_could_not_read_is_rejected(
     for reason in ("it lacks `id`", '`_id` is "x", not of the type int', "it lacks `made`", "--raw"):
         assert reason in told
     assert command("import a.jsonl --documents crm.tickets --raw")[0] == 0
+
+
+def test_items_and_similar_names_are_compared_with_the_model(app: zkv.App, command: Command) -> None:
+    parcels = app.collection("parcels", Parcel)
+    app.migrate()
+    misfits = {
+        "`stops.1.zip` is 7, not of the type text": {"stops": [{"zip": "1"}, {"zip": 7}]},
+        "`size` has 1 items, not 2": {"size": [1]},
+        '`size.0` is "cm"': {"size": ["cm", 1]},
+        "it lacks `stops.0.zip`": {"stops": [{}]},
+        '`days.a.0` is "soon"': {"days": {"a": ["soon"]}},
+        "it has `Phone Number`, but the model's field is `phone_number`": {"Phone Number": "600"},
+        "it has `ID`, but the model's field is `id`": {"ID": str(ID)},
+        "it has `label.Colour`": {"label": {"text": "a", "Colour": "red"}},
+    }
+    good = {"id": str(ID), "stops": [{"zip": ""}], "days": {"a": ["2027-01-02"]}, "label": {"text": "a"}, "remark": 1}
+    content = "\n".join(map(json.dumps, [*misfits.values(), good]))
+    for option in ("--dry-run", ""):
+        assert parcels.count_documents({}) == 0
+        status, told = command(f"import a.jsonl --documents crm.parcels {option}", content)
+        assert status == 1
+        assert [reason for reason in misfits if reason not in told] == []
+        assert "the app does not read these fields, which its model lacks: remark" in told
+    assert parcels.find().to_list() == [Parcel([Address("")], {"a": [date(2027, 1, 2)]}, {"text": "a"}, id=ID)]
+
+
+def test_an_empty_text_in_a_cell_with_json_stays_a_text(app: zkv.App, command: Command) -> None:
+    parcels = app.collection("parcels", Parcel)
+    parcels.insert_one(parcel := Parcel(label={"text": "a", "colour": ""}))
+    assert command("export a.xlsx --documents crm.parcels")[0] == 0
+    parcels.delete_many({})
+    assert command("import a.xlsx --documents crm.parcels")[0] == 0
+    assert parcels.find().to_list() == [parcel]
+
+
+def test_without_a_known_model_an_id_does_not_become_a_new_field(app: zkv.App, command: Command) -> None:
+    app.tenants.create("acme.com")
+    with app.tenant("acme.com"):
+        (tickets := app.collection("tickets", per_tenant=True)).insert_one({"_id": 1, "name": "a"})
+        line = "import a.csv --documents crm.tickets --tenant acme.com"
+        status, told = command(line, "id,name\n2,b\n")
+        assert (status, "--key id" in told, tickets.count_documents({})) == (1, True, 1)
+        assert command(f"{line} --key id")[0] == 0
+        assert tickets.distinct("_id") == [1, 2]
+    assert [command("import a.csv --documents crm.plain")[0] for _ in range(2)] == [0, 0]
+
+
+def test_a_name_that_is_shared_again_loses_the_model_of_its_tenants(
+    app: zkv.App, command: Command, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(placements, "TRUSTED_MS", 0)
+    app.collection("things", Contact, per_tenant=True)
+    app.tenants.create("acme")
+    app.migrate()
+    assert run(["tenants", "share", "crm", "things"]) == 0
+    later = zkv.App("crm", timeout_s=30)
+    with later.client:
+        (things := later.collection("things", Parcel)).insert_one(Parcel())
+        assert command("import a.csv --documents crm.things", "phone_number\n600\n")[0] == 0
+        assert things.count_documents({"phone_number": "600"}) == 1
 
 
 def test_an_export_keeps_the_ttls_or_refuses(zkv_client: zkv.Client, command: Command, tmp_path: Path) -> None:

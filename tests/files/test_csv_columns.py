@@ -17,7 +17,7 @@ def imported(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> Import:
 
     def dry_run(content: str, options: str = "") -> tuple[int, list[dict], str]:
         (tmp_path / "a.csv").write_text(content)
-        status = run(["import", str(tmp_path / "a.csv"), "--dry-run", "--documents", "a.b", *options.split()])
+        status = run(["import", str(tmp_path / "a.csv"), "--dry-run", "--raw", "--documents", "a.b", *options.split()])
         shown = capfd.readouterr()
         return status, [json.loads(line) for line in shown.out.splitlines()], shown.err
 

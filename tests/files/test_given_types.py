@@ -147,7 +147,7 @@ def test_filters_of_a_model_find_the_imported_values(tmp_path: Path, capfd: pyte
     sale, file = Sale(UUID(int=7), date(2024, 1, 31), paid=True, total=Decimal("4.50")), tmp_path / "a.csv"
     file.write_text(f"id;day;paid;total\r\n{sale.id};31.01.2024;TRUE;4,50\r\n", "utf-8-sig")
     types = [f"--type={one}" for one in ("id=uuid", "day=date", "paid=bool", "total=decimal")]
-    assert run(["import", str(file), "--dry-run", "--documents", "a.b", "--key", "id", *types]) == 0
+    assert run(["import", str(file), "--dry-run", "--raw", "--documents", "a.b", "--key", "id", *types]) == 0
     database = blocking_database(Shop())
     database.sales.insert_one(json_util.loads(capfd.readouterr().out))
     assert database.collection("sales", Sale).find_one(vars(sale)) == sale

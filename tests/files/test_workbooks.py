@@ -107,6 +107,16 @@ def test_the_cells_of_another_program_give_the_types() -> None:
     ]
 
 
+def test_a_number_keeps_the_leading_zeros_that_its_cell_shows() -> None:
+    workbook, file = Workbook(), io.BytesIO()
+    for row in (["name", "zip"], ["a", 123], ["b", 12345]):
+        workbook.active.append(row)
+    for cell in workbook.active["B"]:
+        cell.number_format = "00000"
+    workbook.save(file)
+    assert [one["zip"] for one in imported(file.getvalue())] == ["00123", "12345"]
+
+
 def test_what_would_be_lost_is_refused() -> None:
     with pytest.raises(InvalidRequest, match=r"longer text.*--format jsonl"):
         exported([{"_id": 1, "text": "a" * 32_768}])

@@ -30,11 +30,12 @@ _GUARDS: Final = {  # by the type of a column, in a file for spreadsheets
 
 
 class DocumentLine(NamedTuple):
-    """A document of a file, or the reason why the line has none."""
+    """A document of a file, or the reason why the line has none. With `has_paths`, dotted titles have made objects."""
 
     number: int
     document: Document
     fault: str = ""
+    has_paths: bool = False
 
 
 class Typing(NamedTuple):
@@ -100,7 +101,7 @@ def read_documents(
         for decision in filter(None, decisions):
             tell(decision)
         flat = (_with_id(_of_cells(DocumentLine(*row), columns), key) for row in _spooled(spool))
-        yield (line._replace(document=nested(line.document, paths)) for line in flat) if paths else flat
+        yield (line._replace(document=nested(line.document, paths), has_paths=True) for line in flat) if paths else flat
 
 
 def write_documents(documents: Iterable[Document], form: Format, tell: Callable[[str], None]) -> Iterator[bytes]:
@@ -261,7 +262,7 @@ def _with_id(line: DocumentLine, key: str | None) -> DocumentLine:
 
     If the document lacks the field, or has an `_id` besides it, the returned line has a fault instead of the document.
     """
-    number, document, fault = line
+    number, document, fault, _ = line
     if key is None or fault:
         return line
     if key not in document:

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from datetime import date, datetime, time
+from functools import lru_cache
 from typing import Any, Final
 from uuid import UUID, uuid4
 
@@ -31,7 +32,9 @@ _FROM_TEXT: Final[dict[str, Callable[[str], object]]] = {
     "uuid": lambda text: Binary.from_uuid(UUID(text)),
     "day": lambda text: datetime.combine(date.fromisoformat(text), time()),
 }
+_ALL_LEVELS: Final = 100
 _SHOWN_CHARACTERS_MAX: Final = 40
+_SHOWN_FIELDS_MAX: Final = 20
 
 
 class _Misfit(Exception):
@@ -43,7 +46,16 @@ class ModelFit:
 
     def __init__(self, outlines: Sequence[Outline], empty: Sequence[str]) -> None:
         self._outlines, self._empty = outlines, frozenset(empty)
-        self.advice = ""  # for the user, after a document did not fit
+        self._declared = {"_id", *(field.name for one in outlines for field in one.fields)}
+        self._undeclared: set[str] = set()
+        self._has_misfit = False
+
+    def remarks(self) -> Iterator[str]:
+        """Yield what the user should know after the last document."""
+        if names := ", ".join(sorted(self._undeclared)[:_SHOWN_FIELDS_MAX]):
+            yield f"the app does not read these fields, which its model lacks: {names}"
+        if self._has_misfit:
+            yield _ADVICE
 
     def column_types(self, key: str | None) -> dict[str, str]:
         """Return the type of each column on which the models agree. The column `key` becomes the `_id`."""
@@ -64,10 +76,12 @@ class ModelFit:
         try:
             for outline in self._readers(document):
                 name = outline.name
-                document = self._whole(document, outline)
+                document = self._whole(document, outline, line.has_paths)
         except _Misfit as misfit:
-            self.advice = _ADVICE
+            self._has_misfit = True
             return DocumentLine(line.number, {}, f"{name or 'the app'} could not read it: {misfit}")
+        if name and len(self._undeclared) < _SHOWN_FIELDS_MAX:
+            self._undeclared |= document.keys() - self._declared
         return line._replace(document=document)
 
     def _readers(self, document: Document) -> list[Outline]:
@@ -79,8 +93,8 @@ class ModelFit:
             document[tag] = kinds[0]
         return [one for one in self._outlines if not one.kinds or document.get(tag) in one.kinds]
 
-    def _whole(self, document: Document, outline: Outline) -> Document:
-        document = _with_stored_names(document, outline.fields)
+    def _whole(self, document: Document, outline: Outline, has_paths: bool) -> Document:
+        document = _with_stored_names(document, outline.fields, "")
         id = next((one for one in outline.fields if one.name == "_id"), None)
         if id is not None and self._is_empty(document.get("_id")):
             if id.types and id.types not in _NEW_IDS and "objectid" not in id.types:
@@ -89,24 +103,37 @@ class ModelFit:
         unknown = document.keys() - {"_id", *(one.name for one in outline.fields)}
         if unknown and outline.forbids_other_fields:
             raise _Misfit(f"the model forbids the field `{min(unknown)}`")
-        return self._object(document, outline.fields, "")
+        return self._object(document, outline.fields, "", (_ALL_LEVELS if has_paths else 1) if self._empty else 0)
 
-    def _object(self, given: Document, fields: Sequence[FieldOutline], parent: str) -> Document:
-        document = _with_stored_names(given, fields)
+    def _object(self, document: Document, fields: Sequence[FieldOutline], parent: str, cell_levels: int) -> Document:
+        """The values of the first `cell_levels` are cells. Deeper ones are JSON, in which an empty text is a text."""
         for field in fields:
             name, path = field.name, parent + field.name
-            if self._empty and name in document and self._is_empty(document[name]):
+            if cell_levels > 0 and name in document and self._is_empty(document[name]):
                 _fill_empty_cell(document, field)
             if name not in document:
                 if field.is_required:
                     raise _Misfit(f"it lacks `{path}`, which has no plain default")
                 continue
-            document[name] = _converted(document[name], field.types)
-            if reason := _misfit(document[name], field):
-                raise _Misfit(f"`{path}` is {extended_json(document[name])[:_SHOWN_CHARACTERS_MAX]}, not {reason}")
-            if field.fields and isinstance(document[name], dict):
-                document[name] = self._object(document[name], field.fields, f"{path}.")
+            document[name] = self._value(document[name], field, path, cell_levels - 1)
         return document
+
+    def _value(self, given: Any, field: FieldOutline, path: str, cell_levels: int = 0) -> Any:
+        value = _converted(given, field.types)
+        if reason := _misfit(value, field):
+            raise _Misfit(f"`{path}` is {extended_json(value)[:_SHOWN_CHARACTERS_MAX]}, not {reason}")
+        if field.positions and isinstance(value, list):
+            if len(value) != len(field.positions):
+                raise _Misfit(f"`{path}` has {len(value)} items, not {len(field.positions)}")
+            return [self._value(value[at], one, f"{path}.{at}") for at, one in enumerate(field.positions)]
+        if field.items is not None and isinstance(value, list):
+            return [self._value(item, field.items, f"{path}.{at}") for at, item in enumerate(value)]
+        if field.entries is not None and isinstance(value, dict):
+            return {key: self._value(entry, field.entries, f"{path}.{key}") for key, entry in value.items()}
+        if field.fields and isinstance(value, dict):
+            named = _with_stored_names(value, field.fields, f"{path}.")
+            return self._object(named, field.fields, f"{path}.", cell_levels)
+        return value
 
     def _is_empty(self, value: object) -> bool:
         return value is None or (isinstance(value, str) and value in self._empty)
@@ -123,7 +150,7 @@ def _column_type(types: tuple[str, ...], *others: tuple[str, ...]) -> str:
     return _COLUMN_TYPES.get(types[0], types[0]) if len(types) == 1 and not others else ""
 
 
-def _with_stored_names(document: Document, fields: Sequence[FieldOutline]) -> Document:
+def _with_stored_names(document: Document, fields: Sequence[FieldOutline], parent: str) -> Document:
     """Rename the fields that have another name than their stored one, such as `id`."""
     stored = {one.name for one in fields}
     names = {
@@ -133,7 +160,19 @@ def _with_stored_names(document: Document, fields: Sequence[FieldOutline]) -> Do
         if name in document and name != "_id":
             raise _Misfit(f"it has both `{other}` and `{name}`, which are one field")
     names = {other: name for other, name in names.items() if name not in document}
-    return {names.get(name, name): value for name, value in document.items()} if names else document
+    renamed = {names.get(name, name): value for name, value in document.items()} if names else document
+    if undeclared := {_letters(name): name for name in renamed if name not in stored and name != "_id"}:
+        absent = (own for one in fields if one.name not in renamed for own in (*one.other_names, one.name))
+        if meant := next((own for own in absent if _letters(own) in undeclared), None):
+            what = f"it has `{parent}{undeclared[_letters(meant)]}`, but the model's field is `{parent}{meant}`"
+            raise _Misfit(f"{what}; rename it in the file, or rename the columns by --header --fields NAME,NAME,...")
+    return renamed
+
+
+@lru_cache(1_024)
+def _letters(name: str) -> str:
+    """What is left of a name without its letter case, spaces, hyphens and underscores."""
+    return "".join(name.casefold().replace("_", " ").replace("-", " ").split())
 
 
 def _fill_empty_cell(document: Document, field: FieldOutline) -> None:

@@ -39,6 +39,7 @@ _ESCAPED: Final = re.compile("[\x00-\x08\x0b-\x1f\ufffe\uffff]|_(?=x[0-9A-Fa-f]{
 _ESCAPE: Final = re.compile("_x(00[01][0-9A-F]|005F|FFF[EF])_")
 _PLAIN_NUMBER: Final = re.compile(r"(?!-0[.0]*$)-?([0-9]+)(?:\.([0-9]+))?")
 _FIXED_DECIMALS: Final = re.compile(r"0\.(0+)")
+_LEADING_ZEROS: Final = re.compile("00+")  # the format of a postal code
 _FIRST_DATE: Final = "1901"  # programs count the days of earlier years differently
 _WIDTHS: Final = {"date": 20, "objectid": 27, "uuid": 38}
 
@@ -203,6 +204,8 @@ def _text(cell: Any, mark: str) -> str:
         return value.isoformat(timespec="milliseconds") + "Z"
     if not isinstance(value, int | float):
         return str(value)
+    if isinstance(value, int) and value >= 0 and _LEADING_ZEROS.fullmatch(cell.number_format):
+        return str(value).zfill(len(cell.number_format))
     decimals = _FIXED_DECIMALS.fullmatch(cell.number_format)
     shown = f"{value:.{len(decimals[1])}f}" if decimals else repr(value)
     return (shown if float(shown) == value else repr(value)).replace(".", mark)

@@ -1,7 +1,8 @@
 """`zkv import --documents`: insert the documents of a file, and report the lines that were refused."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from functools import cache
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -20,6 +21,10 @@ if TYPE_CHECKING:  # bson is loaded at the first use
 _BATCH: Final = 1_000
 _DRY_RUN_ROWS: Final = 10
 _ERRORS_SHOWN: Final = 100
+_STRAY_ID: Final = (
+    "it has `id`, which the collection's first document lacks; if that is the key, use --key id, or run `zkv migrate`"
+    " so that the cluster learns the app's model; if it is an ordinary field, use --raw"
+)
 TenantOption = Annotated[
     str | None, typer.Option("--tenant", metavar="NAME", help="With --documents APP.COLLECTION: that of this tenant.")
 ]
@@ -48,6 +53,22 @@ def model_fit(target: tuple[str, str], empty: Sequence[str], address: str, timeo
     with o.connected(address, timeout_s) as client:
         outlines = run(client.ask, read_outlines(new_store()._state, Namespace(*target)))
     return ModelFit(outlines, empty) if outlines else None
+
+
+def without_stray_ids(
+    lines: Iterable[DocumentLine], target: tuple[str, str], address: str, timeout_s: float
+) -> Iterator[DocumentLine]:
+    """Reject each `id` that can be the key of a model which the cluster does not know. No model stores that field."""
+
+    @cache
+    def is_new_field() -> bool:
+        with o.connected(address, timeout_s) as client:
+            first = client.documents(target[0])[target[1]].find_one({}, {"id": 1})
+        return first is not None and "id" not in first
+
+    for line in lines:
+        is_stray = "id" in line.document and "_id" not in line.document and not line.fault and is_new_field()
+        yield DocumentLine(line.number, {}, _STRAY_ID) if is_stray else line
 
 
 def require_documents_for(tenant: str | None, documents: str | None) -> None:

@@ -17,12 +17,13 @@ from zkv.cli.files.import_documents import (
     import_documents,
     model_fit,
     require_documents_for,
+    without_stray_ids,
 )
 from zkv.cli.files.import_server import import_from
 from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import data_input, data_output, note, print_json
 from zkv.client.callback_client import CallbackClient
-from zkv.errors import InvalidRequest
+from zkv.errors import InvalidRequest, ZkvError
 from zkv.files.column_types import Mark
 from zkv.files.documents import Typing, read_documents
 from zkv.files.formats import CSV_FORMATS, Format, Reading, format_of, read_lines, write_row, write_tsv
@@ -265,10 +266,13 @@ def _import_collection(
     is_raw: bool,
 ) -> None:
     is_json = file.form is Format.jsonl
-    if dry_run and not is_raw:
-        note("zkv: a dry run does not ask the cluster, so it shows the documents without the types of a model")
     empty = () if is_json else ("", *typing.nulls)
-    fit = None if is_raw or dry_run else model_fit(collection, empty, address, timeout)
+    try:
+        fit = None if is_raw else model_fit(collection, empty, address, timeout)
+    except ZkvError:
+        if dry_run:
+            note("zkv: a dry run reads the collection's model from the cluster; with --raw, it needs no cluster")
+        raise
     known = {} if fit is None else fit.column_types(file.reading.key)
     try:
         with (
@@ -276,11 +280,13 @@ def _import_collection(
             read_documents(source, file.form, reading, types, note, known) as lines,
             progress("documents imported", source, file.size if is_json else None) as report,
         ):
-            fitted = counted(lines if fit is None else map(fit.fitted, lines), report)
-            import_documents(fitted, collection, address, timeout, as_json=as_json, dry_run=dry_run)
+            fitted = lines if fit is None else map(fit.fitted, lines)
+            if fit is None and not is_raw:
+                fitted = without_stray_ids(lines, collection, address, timeout)
+            import_documents(counted(fitted, report), collection, address, timeout, as_json=as_json, dry_run=dry_run)
     finally:
-        if fit is not None and fit.advice:
-            note(f"zkv: {fit.advice}")
+        for remark in () if fit is None else fit.remarks():
+            note(f"zkv: {remark}")
 
 
 def _import_file(

@@ -14,6 +14,7 @@ from zkv.core.shard.commands import Delete
 from zkv.documents.store.catalogue import placements
 from zkv.documents.store.catalogue.placements import ADOPTED, COPYING, PER_TENANT, Stored, read_stored
 from zkv.documents.store.catalogue.reads import read_row, read_rows
+from zkv.documents.store.catalogue.templates import template_key
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -55,6 +56,7 @@ def share(namespace: Namespace) -> Steps[None]:
     if name in (yield from placements.names_in_tenants(app, is_sample=False)):
         yield from requests.written([stored._replace(record=None).put(stored.record.value)])
         raise NotPossible(f"{what} again", advice=advice, effect="none")
+    yield from requests.written([Delete(template_key(namespace))])  # an import would follow the tenants' models
 
 
 class PlacementsRun:

@@ -9,9 +9,10 @@ from typing import Any, Final, Literal
 from uuid import UUID
 
 from bson import ObjectId
+from msgspec.structs import replace
 
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.shapes import Field, Refused, Shape, fields_in, has_fields, is_array
+from zkv.client.models.shapes import Field, Refused, Shape, converts_objects, fields_in, has_fields, is_array
 from zkv.client.models.text_forms import is_stored_as_text
 from zkv.documents.store.catalogue.outlines import FieldOutline, Outline
 
@@ -27,7 +28,8 @@ _TYPES: Final[dict[type, str]] = {
     ObjectId: "objectid",
 }
 _CHOICES: Final = (str, int, bool)
-_LEVELS_MAX: Final = 3  # of nested models; a model can contain itself
+_LEVELS_MAX: Final = 4  # of nested models, arrays and dicts; a model can contain itself
+_ANYTHING: Final = FieldOutline("", allows_none=True)
 
 
 def outline_of(mapping: ModelMapping[Any]) -> Outline:
@@ -45,19 +47,34 @@ def _fields(fields: Sequence[Field], levels: int) -> tuple[FieldOutline, ...]:
 
 def _field(field: Field, levels: int) -> FieldOutline:
     other_names = tuple(name for name in dict.fromkeys((field.name, *field.other_names)) if name != field.stored)
-    is_required = field.is_required
+    value = _of_shape(field.shape, levels)
+    if field.converts:
+        value = replace(value, choices=()) if value.types == ("text",) else _ANYTHING
+    # A read refuses to make up a time, an id or a number. The factory is not called, since it can count.
+    needs_value = field.has_factory and bool(value.types) and {"array", "object"}.isdisjoint(value.types)
+    return replace(value, name=field.stored, is_required=field.is_required or needs_value, other_names=other_names)
+
+
+def _of_shape(shape: Shape, levels: int) -> FieldOutline:
+    """Describe the values of an annotation. Their parts are described only if it has one alternative besides None."""
     with suppress(Refused, NameError):  # an annotation that cannot be resolved matters only if it has a value
-        shape = field.shape
-        types = [name for kind, arguments in shape.options for name in _types(kind, arguments)]
-        if "" not in types and (not field.converts or set(types) == {"text"}):
-            is_nested = levels > 1 and len(shape.models) == len(shape.options) == 1
-            inner = _fields(fields_in(shape.models[0]), levels - 1) if is_nested else ()
-            choices = () if field.converts else _choices(shape)
-            unique = tuple(dict.fromkeys(types))
-            # A read refuses to make up a time, an id or a number. The factory is not called, since it can count.
-            is_required |= field.has_factory and {"array", "object"}.isdisjoint(types)
-            return FieldOutline(field.stored, unique, is_required, shape.allows_none, choices, other_names, inner)
-    return FieldOutline(field.stored, (), is_required, True, (), other_names)
+        types = tuple(dict.fromkeys(name for option in shape.options for name in _types(*option)))
+        if not types or "" in types or any(map(converts_objects, shape.models)):
+            return _ANYTHING
+        value = FieldOutline("", types, allows_none=shape.allows_none, choices=_choices(shape))
+        if levels == 1 or len(shape.options) > 1:
+            return value
+        kind, arguments = shape.options[0]
+        if kind is tuple and arguments and ... not in arguments:
+            return replace(value, positions=tuple(_of_shape(Shape(one), levels - 1) for one in arguments))
+        if shape.models:
+            optional = getattr(kind, "__optional_keys__", ())  # of a TypedDict
+            fields = _fields(fields_in(shape.models[0]), levels - 1)
+            fields = tuple(replace(one, is_required=False) if one.name in optional else one for one in fields)
+            return replace(value, fields=fields)
+        items, entries = (_of_shape(part, levels - 1) for part in (shape.items, shape.entries))
+        return replace(value, items=items if items.types else None, entries=entries if entries.types else None)
+    return _ANYTHING
 
 
 def _types(kind: Any, arguments: tuple[Any, ...]) -> list[str]:

@@ -21,6 +21,8 @@ class FieldOutline(msgspec.Struct, frozen=True, omit_defaults=True):
     - `choices`: the only values that fit, if there are any.
     - `other_names`: those that the field has in Python, or had earlier.
     - `fields`: those of a nested model.
+    - `items`, `entries`: what the items of an array are, and the values under free keys. These have no name.
+    - `positions`: the items of a tuple with a fixed length.
     """
 
     name: str
@@ -30,6 +32,9 @@ class FieldOutline(msgspec.Struct, frozen=True, omit_defaults=True):
     choices: tuple[Choice, ...] = ()
     other_names: tuple[str, ...] = ()
     fields: "tuple[FieldOutline, ...]" = ()
+    items: "FieldOutline | None" = None
+    entries: "FieldOutline | None" = None
+    positions: "tuple[FieldOutline, ...]" = ()
 
 
 class Outline(msgspec.Struct, frozen=True, omit_defaults=True):

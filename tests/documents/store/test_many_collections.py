@@ -131,7 +131,7 @@ def test_the_earliest_date_decides(options: dict[str, Any], is_sharded: bool) ->
 def test_abandoned_work_ends_in_one_rotation() -> None:
     shop = Tenants(3 * ROUND - 1)
     catalogue, last = shop.client._state.catalogue, shop.names[-1]
-    shop.run(catalogue.create_temporary(Namespace("shop", "tmp.out." + 24 * "0"), None))
+    shop.run(catalogue.create_temporary(Namespace("shop", "tmp.out." + 24 * "0"), Namespace("shop", "out")))
     build = Running(shop, shop.new_client().create_indexes(last, [{"key": {"a": 1}}]))
     while len(shop.run(catalogue.current(last)).indexes) < 2:
         build.advance(1)

@@ -75,6 +75,7 @@ def test_a_copy_of_an_app_holds_its_jobs_and_schedules(client: zkv.Client, comma
     assert (run_jobs(copy), job.status().state) == (0, "held")
     assert [one.state for one in copy.jobs(all_tenants=True)] == ["held"] * 3
     assert "of a restored copy is held until `zkv queues resume tasks:new --app copy`" in command("queues --app copy")
+    assert "until `zkv queues resume`" in command("tenants release-jobs copy acme")
 
     command("queues resume tasks:default --app copy")
     serve_schedules(copy)
@@ -121,6 +122,11 @@ def test_a_tenant_runs_the_tick_that_its_restore_has_undone(
     for file, ticks in ("first.zkv", [1, 3]), ("none.zkv", [3]):
         command(f"restore {file} --tenant desk/acme --replace")
         assert billed() == ticks
+    for file in "none.zkv", "first.zkv":  # the second restore replaces a tenant that holds its jobs
+        command(f"restore {file} --tenant desk/acme --replace --pause-tasks")
+    assert billed() == [1]
+    app.tenants.release_jobs("acme")
+    assert billed() == [1, 3]
     command("restore first.zkv --tenant desk/acme --as copy")
     app.tenants.release_jobs("copy")
     assert billed("copy") == [1]

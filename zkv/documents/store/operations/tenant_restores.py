@@ -135,18 +135,19 @@ class TenantRestore:
 
     def _take_over(self, present: Row | None) -> Steps[list[AtomicOperation]]:
         """If the tenant replaces itself, copy its rate limits, and return the operations for its undone ticks."""
-        if present is None or self._is_copy(present):
+        if present is None or not self._is_saved(present):
             return []
         successor = Successor(self.target, self._id, self.saved.moment, self._loading.around)
         yield from successor.take_windows(tenants.decode_record(present.value).id)
         return (yield from successor.undone_ticks())
 
     def _is_copy(self, present: Row | None) -> bool:
+        return present is None or not self._is_saved(present) or tenants.decode_record(present.value).holds_jobs
+
+    def _is_saved(self, present: Row) -> bool:
         """A restore keeps the time of creation. So that time shows whether the present tenant is the saved one."""
-        if present is None or (self.target.app, self.target.name) != (self.saved.app, self.saved.name):
-            return True
-        record = tenants.decode_record(present.value)
-        return record.holds_jobs or record.created_ms != self.saved.record.created_ms
+        has_its_name = (self.target.app, self.target.name) == (self.saved.app, self.saved.name)
+        return has_its_name and tenants.decode_record(present.value).created_ms == self.saved.record.created_ms
 
     def abandon(self) -> Steps[None]:
         """Make the written rows garbage, unless a switch with an unknown outcome has committed.

@@ -16,6 +16,8 @@ from zkv.client.runners import run
 from zkv.client.tenants.context import name_text
 from zkv.core.apps.start import require_app_name
 from zkv.core.apps.tenants.tenant import Tenant
+from zkv.core.formats import apps
+from zkv.core.formats.tasks import hold_key
 from zkv.core.formats.tenant_spellings import shown_database
 
 if TYPE_CHECKING:
@@ -163,7 +165,10 @@ def release_jobs(
     """
     _tenant(of_app, name)
     with o.connected(address, timeout) as client:
-        if not client.app(of_app).tenants.release_jobs(name):
+        was_held = client.app(of_app).tenants.release_jobs(name)
+        if client.get(hold_key(of_app), table=apps.TABLE) is not None:
+            note(f"the app {of_app} is a restored copy, and holds the jobs of each queue until `zkv queues resume`")
+        elif not was_held:
             note(f"the jobs of tenant {name!r} were not held")
 
 

@@ -249,6 +249,17 @@ def test_tenants_have_their_plain_names_and_the_overview_names_a_paused_queue(pa
         desk.resume("default")
 
 
+def test_live_changes_show_only_the_writes_of_the_tenant(page: Page, desk: zkv.App) -> None:
+    open_tickets(page)
+    page.find("#follow").click()
+    page.find("#progress", "Following all changes")
+    for name, number in ("acme", 7), (TENANT, 1002):
+        with desk.tenant(name):
+            desk.collection("tickets", per_tenant=True).update_one({"_id": number}, {"$set": {"seen": True}})
+    page.find("#items a", "1002")
+    page.find("#progress", ": 1 so far")
+
+
 def test_a_frozen_gateway_leaves_nothing_green(page: Page, cluster: Cluster) -> None:
     page.find("#nodes .good", "up")
     wait_until_current(page)

@@ -183,7 +183,7 @@ def test_page_with_10_000_tenants(cluster: Cluster, shop: zkv.App, browser: Any)
     page.find("#items a", "onerror").click()
     page.find("#detail", "onerror")
     page.find("#read-only")
-    assert page.all("#new, #follow") == page.all("#detail button", "Delete") == page.all("#detail button", "Save") == []
+    assert page.all("#new") == page.all("#detail button", "Delete") == page.all("#detail button", "Save") == []
     return_to_tenant(page)
     page.find("#tenant a", "tasks:default").click()
     page.find("#job-progress", "2 jobs")

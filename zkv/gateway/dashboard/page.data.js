@@ -155,7 +155,7 @@ function showPlace() {
   const before = place, source = namedSource(), hasNone = tablesPart.readAt !== null && collectionsPart.readAt !== null;
   place = {source, search: dataQuery.get("search") ?? "", name: dataQuery.get("name")};
   $("searching").hidden = !source;
-  $("follow").hidden = !source || Boolean(tenantDatabaseOf(source)); // a tenant has no change streams
+  $("follow").hidden = !source;
   $("new").hidden = !source?.may_write;
   $("read-only").hidden = source?.may_write !== false;
   $("source-name").textContent = source ? (source.kind === "redis" ? "Redis " : "") + sourceLabel(source) : hasNone ? "You may not read any data." : "";

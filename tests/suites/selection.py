@@ -35,6 +35,7 @@ _UNCITED_PROMISES = (
     "tests/cli/test_batches.py",
     "tests/cli/test_commands.py",
     "tests/cli/test_main.py",
+    "tests/client/reports/test_copies.py",
     "tests/client/test_async_shortcuts.py",
     "tests/client/test_descriptor_limit.py",
     "tests/client/test_verbs.py",

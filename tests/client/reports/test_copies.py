@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,7 @@ from zkv.client.reports import stored_tables
 from zkv.client.reports.copies import Copy
 from zkv.client.reports.deadlines import Deadline
 from zkv.client.reports.pool import Pool
+from zkv.documents.store.following.follower import Follower
 
 pytestmark = pytest.mark.cluster
 
@@ -87,6 +89,16 @@ def test_least_recently_used_copy_goes_first(app: zkv.App, pool: Pool) -> None:
     assert pool._granted <= pool._room
 
 
+def test_one_large_copy_at_a_time_has_further_threads(app: zkv.App, pool: Pool, monkeypatch) -> None:
+    invoices_of(app, a=[1, 2], b=[1, 2])
+    monkeypatch.setattr("zkv.client.reports.pool._ROW_GROUP", 1)
+    pool._threads, query = 2, "SELECT DISTINCT current_setting('threads') FROM invoices"
+    for tenant in "ab":
+        with app.tenant(tenant):
+            assert only(app.sql(query)) == 2
+    assert [one.instance._settings["threads"] for one in pool._idle.values()] == [1, 2]
+
+
 def test_threads_take_turns(app: zkv.App, pool: Pool) -> None:
     invoices = invoices_of(app, a=[0], b=[0])
 
@@ -140,6 +152,25 @@ def test_asyncio_computes_in_a_thread_and_can_cancel(app: zkv.App, loaded: list[
     asyncio.run(main())
     assert len(loaded) == 3
     assert threading.current_thread() not in threads
+
+
+def test_timeout_ends_a_report_whose_source_keeps_retrying(app: zkv.App, monkeypatch) -> None:
+    invoices_of(app, a=[1])
+
+    def retrying(_: object) -> Any:
+        while True:
+            with suppress(zkv.ZkvError):
+                yield zkv.requests.get("key", table="absent")
+
+    async def main() -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(Follower, "next_batch", retrying)
+            with pytest.raises(zkv.Timeout, match="the report"):
+                await app.aio.sql(TOTAL, all_tenants=True, timeout_s=0.2).to_list()
+        assert only(await app.aio.sql(TOTAL, all_tenants=True).to_list()) == 1
+        await app.aio.client.close()
+
+    asyncio.run(main())
 
 
 def program(text: str, folder: Path, **variables: str) -> subprocess.CompletedProcess[str]:

@@ -97,8 +97,10 @@ def drawn_model(draw: Random, depth: int, required: dict[str, Drawn], *, of_pyda
 
 
 def plain(value: Any) -> Any:
-    if isinstance(value, pydantic.BaseModel) or dataclasses.is_dataclass(value):
-        return plain(vars(value))
+    if isinstance(value, pydantic.BaseModel):
+        return plain(value.model_dump())
+    if dataclasses.is_dataclass(value):
+        return plain(dataclasses.asdict(value))
     if isinstance(value, dict):
         return {name: plain(one) for name, one in value.items()}
     if isinstance(value, list):
@@ -106,7 +108,7 @@ def plain(value: Any) -> Any:
     return value.value if isinstance(value, enum.Enum) else value
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 6))])
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 10))])
 def test_reports_equal_the_read_models(app: zkv.App, seed: int) -> None:
     draw = Random(seed)
     required = {"id": Drawn(int, Random.random), "total": AMOUNT, "color": SCALARS[-1]}

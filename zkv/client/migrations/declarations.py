@@ -69,6 +69,7 @@ class Declarations:
         self._migrations: list[_Registered] = []
         self.per_tenant: dict[str, bool] = {}  # for each collection that has had a handle, by its name
         self.groupings: dict[bytes, Grouping] = {}  # of the cached functions with groups, by the keys of their rows
+        self.catalogues: dict[bool, Any] = {}  # the cache of `reports.catalogues.catalogue_of`
         self._old_release_stopped = False
 
     def require_placement(self, name: str, per_tenant: object) -> None:

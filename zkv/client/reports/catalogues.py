@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from functools import cache, partial
 from threading import Lock
 from typing import Any, Final, NamedTuple, TypeVar
-from weakref import WeakKeyDictionary
 
 from zkv.client import guards
 from zkv.client.migrations.declarations import Declarations
@@ -60,7 +59,7 @@ class Catalogue:
                     raise InvalidRequest(f"the report has the table {found}", advice="rename a collection")
                 self._add(_table_of(declared, name, per_tenant))
             except InvalidRequest as error:
-                self._refused[name.lower()] = error.with_effect("none")  # without the frames, which have the app
+                self._refused[name.lower()] = error.with_effect("none")  # a copy without the frames
 
     def plan(self, query: str, parameters: Parameters) -> Plan:
         """Check a query, unless that was done. Raises InvalidRequest."""
@@ -146,13 +145,12 @@ class _Planner:
 
 
 _planners: Final = guards.PerProcess(_Planner)
-_catalogues: Final[WeakKeyDictionary[Declarations, dict[bool, tuple[object, Catalogue]]]] = WeakKeyDictionary()
 
 
 def catalogue_of(declared: Declarations, *, all_tenants: bool) -> Catalogue:
     """Return the catalogue of what the app has declared by now."""
     version = len(declared.per_tenant), [one.models for one in list(declared._models)], dict(declared._indexes_of_dicts)
-    known = _catalogues.setdefault(declared, {})
+    known: dict[bool, tuple[object, Catalogue]] = declared.catalogues
     if (found := known.get(all_tenants)) is None or found[0] != version:
         found = known[all_tenants] = version, Catalogue(declared, all_tenants=all_tenants)
     return found[1]

@@ -18,6 +18,7 @@ from zkv.core.client.users import requests as users
 from zkv.core.formats import apps
 from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue
+from zkv.documents.store.changes.feed import RowFeed, present_position
 from zkv.documents.store.changes.reused_names import watch_row
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -245,3 +246,24 @@ def test_the_right_to_read_an_app_suffices_to_watch(cluster: Cluster, shop: zkv.
             next(early)
         with pytest.raises(zkv.AccessDeniedError):
             reader.client.documents(TWIN).secrets.watch()
+
+
+def test_a_reader_watches_only_what_was_written_in_its_app(shop: zkv.App, admin: zkv.Client, cluster: Cluster) -> None:
+    with zkv.connect(target(cluster, "rita"), timeout_s=30) as reader:
+        watcher = reader.app("shop").collection("news").watch(timeout_s=30)
+        shop.collection("news").insert_one({"_id": 1})
+        assert next(watcher).id == 1
+
+        drafts = admin.app(TWIN).collection("drafts")
+        drafts.insert_one({"_id": 1})
+        collection = stored(admin, "drafts", TWIN).id
+        before = documents.run(admin.ask, present_position(collection))
+        drafts.update_one({}, {"$set": {"secret": 1}})
+        drafts.delete_many({})
+        renaming = documents.new_store().rename_collection(Namespace(TWIN, "drafts"), Namespace("shop", "drafts"))
+        documents.run(admin.ask, renaming)
+        with pytest.raises(zkv.HistoryGone):
+            documents.run(reader.ask, RowFeed(collection, before).next_batch(30))
+        watcher = reader.app("shop").collection("drafts").watch(timeout_s=30)
+        shop.collection("drafts").insert_one({"_id": 2})
+        assert next(watcher).id == 2

@@ -23,6 +23,7 @@ from tests.core.node.app_users import (
     name_row,
     range_reads,
 )
+from tests.core.node.three_nodes import NAMES
 from tests.core.node.users import POLICY, answer, reason_of
 from zkv.core.access.rules import AccessRules, Grant, Right, Role
 from zkv.core.formats import apps
@@ -30,10 +31,12 @@ from zkv.core.formats.collection_ids import new_id
 from zkv.core.formats.documents import RIGHTS_PROBE
 from zkv.core.node.app_rights import catalogue_index
 from zkv.core.node.app_rights.request_needs import GROUPS, OPERATIONS
+from zkv.core.protocol.messages import HeartbeatAck
 from zkv.core.protocol.owners import OWNER_LEASE_MS, OwnerAnswer
 from zkv.core.shard import atomic_batch as atomic
 from zkv.core.shard.blocks import pack_block
 from zkv.core.shard.changefeed.messages import ReadChanges
+from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges, ReadTimedChanges, Wanted
 from zkv.core.shard.commands import Delete, Increment, Put, Reason
 from zkv.core.shard.grants.messages import CachedRead
@@ -200,6 +203,42 @@ def test_timed_changes_need_the_right_on_each_prefix(
     refresh = ReadSelectedChanges(*HEAD, b"", b"", b"", *fields, Wanted(prefixes, b"", is_one_of_several=False))
     for group in (refresh, ReadTimedChanges(*HEAD, b"", b"", prefixes[-1], *fields)):
         assert (getattr(nodes.reply_to(group), "reason", None) is not Reason.ACCESS_DENIED) == is_permitted
+
+
+def history_reasons(nodes: AppNodes, collection: bytes, version: int) -> set[Reason | None]:
+    """Return how a watcher and a refresh are answered that read the changes of a collection from this version on."""
+    fields, wanted = (position_of(version), 1_000, 0, 0), Wanted((collection,), b"", is_one_of_several=False)
+    watcher = ReadTimedChanges(*HEAD, b"", b"", collection, *fields)
+    groups = (watcher, ReadSelectedChanges(*HEAD, b"", b"", b"", *fields, wanted))
+    return {reason_of(nodes.reply_to(group, node)) for group in groups for node in NAMES}
+
+
+@pytest.fixture
+def followed(nodes: AppNodes) -> AppNodes:
+    for name in NAMES:
+        nodes.machines[name].node.from_coordinator(HeartbeatAck(0, True, 1_700_000_000_000, 0, 10))
+    nodes.answer(nodes.first, ReadTimedChanges(*HEAD, b"", b"", b"", b"", 60_000, 0, 0))
+    return nodes
+
+
+def test_the_changes_of_a_forgotten_collection_belong_to_nobody(followed: AppNodes) -> None:
+    followed.store(Put(UNLISTED + b"/d1", b"secret"))
+    version = followed.version_of(UNLISTED + b"/d1")
+    followed.store(Delete(UNLISTED + b"/d1"))
+    assert history_reasons(followed, UNLISTED, version) == {Reason.HISTORY_GONE}
+
+
+@pytest.mark.parametrize("bucket", [b"/", b"!/", b"7/", b"!7/"])
+@pytest.mark.parametrize(("former", "reason"), [(b"bank\0orders", Reason.HISTORY_GONE), (b"team_a\0orders", None)])
+def test_changes_from_before_a_rename_need_the_right_on_the_former_database(
+    followed: AppNodes, bucket: bytes, former: bytes, reason: Reason | None
+) -> None:
+    document, name = OWN + bucket + b"d2", OWN + bucket + b"r" + bytes(8)
+    followed.store(Put(document, b"secret"))
+    followed.store(atomic.PutWithTtl(name, former, 60_000))
+    followed.store(Put(OWN + bucket + b"d3", b""))
+    assert history_reasons(followed, OWN, followed.version_of(document)) == {reason}
+    assert history_reasons(followed, OWN, followed.version_of(name) + 1) == {None}
 
 
 def test_a_new_collection_is_usable_at_once(nodes: AppNodes) -> None:

@@ -11,6 +11,7 @@ from zkv.core.formats import apps
 from zkv.core.formats.collection_ids import ID_BYTES
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.app_rights.catalogue_index import NAMES, value_in
+from zkv.core.node.app_rights.former_owners import owners_since
 from zkv.core.node.app_rights.owner_leases import OwnerLeases
 from zkv.core.node.app_rights.owner_service import OwnerService
 from zkv.core.node.app_rights.request_needs import needs_of
@@ -25,6 +26,8 @@ from zkv.core.protocol.owners import RESTORING, UNLISTED_BUDGET_MS, OwnerAnswer,
 from zkv.core.protocol.required_rights import right_for
 from zkv.core.raft.replica import Role
 from zkv.core.shard.atomic_batch import AtomicGroup
+from zkv.core.shard.changefeed.messages import ReadChanges
+from zkv.core.shard.changefeed.records import version_at
 from zkv.core.shard.commands import ReadGroup, Reason, ScanGroup
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.core.shard.read_views.messages import PinnedRequest
@@ -47,6 +50,8 @@ _UNKNOWN_OWNER: Final = Refusal(
     "a right on one database needs an answer from the leader of the catalogue's shard",
     _RETRY_MS,
 )
+_FORGOTTEN: Final = Refusal(Reason.HISTORY_GONE, "the collection was dropped or replaced")
+_MOVED: Final = Refusal(Reason.HISTORY_GONE, "the user may not read the former database of the collection")
 
 _Owners = list[tuple[Right, tuple[str, ...]]]  # each right is needed on all of its databases
 
@@ -122,7 +127,9 @@ class AppAccess:
         if index is not None:
             self.is_active = True
             found += [(Right.WRITE, index.owners(collection)) for collection in needs.listed]
-        if refusal := _refusal_by_owners(rules, user, found):
+        if isinstance(group, ReadChanges) and group.position and (Right.READ, ()) in found:
+            return _FORGOTTEN
+        if refusal := _refusal_by_owners(rules, user, found) or self._refusal_by_past(rules, user, group, needs):
             return refusal
         if is_unknown or (needs.changes_listings and index is None):
             self.is_active = True
@@ -133,6 +140,19 @@ class AppAccess:
         if has_unlisted and isinstance(group, WritingGroup | ReadGroup | ScanGroup):
             return replace(group, budget_ms=min(group.budget_ms, UNLISTED_BUDGET_MS))
         return group
+
+    def _refusal_by_past(self, rules: AccessRules, user: str, group: Group, needs: RowNeeds) -> Refusal | None:
+        """A request for changes also needs the right on the databases that its collections have left since then."""
+        hosted = self._host.hosted.get(group.shard)
+        if not (isinstance(group, ReadChanges) and group.position) or hosted is None or hosted.machine is None:
+            return None
+        if hosted.replica.role is Role.LEADER and not hosted.replica.is_current:
+            return _NEW_LEADER
+        for _, collection in sorted(needs.collections):
+            former = owners_since(hosted.machine, collection, version_at(group.position))
+            if not all(rules.permits_database(user, Right.READ, database) for database in former):
+                return _MOVED
+        return None
 
     def _leased_owners(self, user: str, group: Group, needs: RowNeeds) -> tuple[_Owners, bool]:
         """Return the owners of the collections, and whether any is unknown. An unlisted id without rows has no item."""
@@ -153,6 +173,8 @@ class AppAccess:
     def _has_rows(self, group: Group, prefix: bytes) -> bool:
         """Whether a key with the prefix is among the rows from which this node would serve the request."""
         end = after_prefix(prefix)
+        if isinstance(group, ReadChanges) and group.position:
+            return True  # the history can have rows that are deleted
         if isinstance(group, PinnedRequest):
             return self._requests.read_views.has_rows(group, prefix, end)
         hosted = self._host.hosted.get(group.shard)

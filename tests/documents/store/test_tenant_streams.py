@@ -5,8 +5,11 @@ import pytest
 
 from tests.documents.store.change_streams import all_events, kinds, watch
 from tests.documents.store.tenant_shop import APP, INVOICES, TenantShop, invoices_of
+from zkv.core.formats.apps import app_of
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.change_streams import merged_feed, time_order
 from zkv.documents.store.change_streams.resume_tokens import parse_token
+from zkv.documents.store.change_streams.stream import ChangeStream
 from zkv.documents.store.layout.collection import Namespace
 from zkv.errors import NoSuchTenant
 
@@ -90,3 +93,43 @@ def test_a_stream_of_the_cluster_has_the_tenants_and_one_of_the_app_has_not():
         *[("create", APP), ("insert", APP), ("drop", gone.database)],
     ]
     assert kinds(all_events(shop, of_app)) == [("insert", 1)]
+
+
+def commit_in_turns(shop: TenantShop, database: str) -> ChangeStream:
+    """Open a stream of the database. Then insert 1 to 12 in one transaction, in turns into a tenant and its app."""
+    names = [INVOICES, PLANS, Namespace(ACME, "notes"), Namespace(APP, "prices")]
+    for namespace in names:
+        insert(shop, namespace, 0)
+    opened = of_database(shop, database)
+    transaction = shop.client.begin_transaction()
+    for identity, namespace in enumerate(names * 3, 1):
+        shop.run(transaction.within(transaction.store.insert(namespace, [{"_id": identity}])))
+    shop.run(transaction.commit())
+    return opened
+
+
+def of_database(shop: TenantShop, database: str, **options: object) -> ChangeStream:
+    return watch(shop, database=database, collection="", allChangesForCluster=database == "admin", **options)
+
+
+@pytest.mark.parametrize(
+    ("database", "ids"), [(ACME, range(1, 13, 2)), (APP, range(2, 13, 2)), ("admin", range(1, 13))]
+)
+def test_a_transaction_in_a_tenant_and_outside_keeps_its_order(database, ids):
+    shop = TenantShop()
+    found = all_events(shop, commit_in_turns(shop, database))
+    assert kinds(found) == [("insert", one) for one in ids]
+    for place, event in enumerate(found, 1):
+        assert kinds(all_events(shop, of_database(shop, database, resumeAfter=event["_id"]))) == kinds(found[place:])
+
+
+@pytest.mark.parametrize("database", [APP, "admin"])
+def test_a_token_of_a_gateway_that_ignores_tenants_continues_within_a_commit(database):
+    shop = TenantShop()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(merged_feed, "without_apps", lambda changes, **_: [one for one in changes if not app_of(one.key)])
+        patch.setattr(time_order, "places_in", lambda _: {}, raising=False)
+        found = all_events(shop, commit_in_turns(shop, database))
+    assert len(found) == 6
+    for place, event in enumerate(found[:-1], 1):
+        assert kinds(all_events(shop, of_database(shop, database, resumeAfter=event["_id"]))) == kinds(found[place:])

@@ -53,7 +53,7 @@ PLAIN_POLICY_REQUESTS: Final = Feature(10, "the rate limits in the answer to a p
 CUTS_UNASKED: Final = Feature(10, "the cut of a key group without the coordinator's permission")
 
 # Nodes before it keep the changes of tenants' collections among those of app rows, and know neither
-# ReadSelectedChanges nor SetGroupOptions.
+# ReadSelectedChanges nor SetGroupOptions. Gateways before it write no `counts_tenants` into a resume token.
 COLLECTION_HISTORY: Final = Feature(10, "watching the collections of tenants, and reports")
 
 

@@ -31,6 +31,7 @@ class ResumeToken(NamedTuple):
       `data_prefix` of a tenant, or empty.
     - `scope`: what the stream watches. Only a stream with the same scope accepts the token.
     - `time`, `passed`: the stream has passed all events before this time, and so many of the events with this time.
+    - `counts_tenants`: that commit has rows of tenants, which count for `passed` and for the order of its events.
     - `is_end`: this is the token of an `invalidate` event, after which only a new stream can begin.
     - `ending`: if only the `invalidate` event remains, its time and the stamp of the drop or rename.
     - `is_merged`: the fields above say everything. The others then count only if a later change has no time.
@@ -55,6 +56,7 @@ class ResumeToken(NamedTuple):
     passed: int = 0
     is_merged: bool = False
     ending: tuple[int, int] | None = None
+    counts_tenants: bool = False
 
     @property
     def collection(self) -> bytes:
@@ -70,6 +72,8 @@ class ResumeToken(NamedTuple):
         """Return the token as drivers get it: hexadecimal BSON in `_data`, and any `commits` in `_commits`."""
         fields: dict[str, Any] = {name: value for name, value in zip(_PLAIN_FIELDS, self, strict=False) if value}
         fields[_TIME_FIELD] = _TIME.pack(self.time, self.passed, self.is_merged)
+        if self.passed and self.counts_tenants:  # a gateway that would count otherwise refuses this field
+            fields["counts_tenants"] = True
         if self.ending:
             fields[_TIME_FIELD] += _ENDING.pack(*self.ending)
         commits = {"_commits": [f"{number:x}-{key.hex()}" for number, key in self.commits]} if self.commits else {}

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from zkv.core.client.changefeeds.changefeed import Change
+from zkv.core.formats.apps import app_of
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.store.change_streams.merged_feed import MergedFeed
@@ -16,7 +17,7 @@ from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
 from zkv.documents.store.change_streams.untimed.returned_rows import ReturnedRows
 from zkv.documents.store.changes.cluster_time import time_after
-from zkv.documents.store.changes.transaction_steps import in_order_of_steps
+from zkv.documents.store.changes.transaction_steps import in_order_of_steps, places_in
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 from zkv.documents.store.layout.piece_headers import as_bytes
@@ -62,7 +63,7 @@ class TimeOrder:
         self._changes: deque[Change] = deque()
         self._events: deque[Event] = deque()
         self._passed = self._passed_of_change = 0  # events
-        self._is_skipped = False
+        self._is_skipped = self._counts_tenants = False
 
     @property
     def has_changes(self) -> bool:
@@ -91,11 +92,23 @@ class TimeOrder:
 
     def _begin_commit(self) -> Steps[None]:
         self.restart = self._feed.cursor()
-        commit = in_order_of_steps(self._feed.next_commit(), is_own=bool(self._start.collection))
+        commit = self._in_order(self._feed.next_commit())
         self._is_skipped = commit[0].time < self._start.time and (yield from self._is_one_operation(commit))
         self._feed.remove_commit()
         self._commit, self._changes, self._rows = commit, deque(commit), RowEvents()
         self._time, self._passed = time_after(commit[0].time), 0
+
+    def _in_order(self, commit: Sequence[Change]) -> list[Change]:
+        """Sort the changes of a commit. If the first token lies within it, repeat how its events were counted."""
+        start, places = self._start, {} if self._start.collection else places_in(commit)
+        shared = commit if start.prefix else [one for one in each(commit) if not app_of(one.key)]
+        self._counts_tenants = not start.prefix and (bool(places) or len(shared) < len(commit))
+        is_begun = start.passed > 0 and commit[0].time == start.time
+        if is_begun and self._counts_tenants and not start.counts_tenants and shared:  # see COLLECTION_HISTORY
+            for change in set(commit) - set(shared):
+                self._feed.release(change)
+            commit, places, self._counts_tenants = shared, {}, False
+        return in_order_of_steps(commit, places, is_own=bool(start.collection))
 
     def _is_one_operation(self, commit: Sequence[Change]) -> Steps[bool]:
         """Whether the commit has a single event, or is a driver's transaction or one command on a collection.
@@ -142,6 +155,7 @@ class TimeOrder:
     def _after_event(self) -> ResumeToken:
         change = self._changes[0]
         within = self._start._replace(cursor=self.restart, time=change.time, passed=self._passed + 1)
+        within = within._replace(counts_tenants=self._counts_tenants)
         if len(self._events) > 1:
             return self._returned.complete(within, change.key, self._passed_of_change + 1)
         self._returned.add(self._events[0], change, self._commit)

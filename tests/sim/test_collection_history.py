@@ -17,7 +17,7 @@ from zkv.core.node.changefeeds.change_reads import ChangeReads
 from zkv.core.node.changefeeds.history_options import HistoryOptions
 from zkv.core.protocol.features import COLLECTION_HISTORY
 from zkv.core.shard.changefeed import history, page
-from zkv.errors import HistoryGone, Unavailable
+from zkv.errors import HistoryGone, Timeout, Unavailable
 
 pytestmark = pytest.mark.slow
 OWN, HISTORY_BYTES = 500, 40_000
@@ -212,6 +212,8 @@ def test_tenants_are_refused_until_all_processes_know_the_new_entries(
         patch.setattr(HistoryOptions, "note_protocol", lambda *_: None)
         for node in shop.cluster.nodes:
             node.node.service.reads.changefeeds.options.knows_groups = False
+        shop.cursor_of(b"")
+        shop.write([shared + b"/d0"])  # so the leader has all changes after the cursor in memory
         cursor = shop.cursor_of(b"")
         shop.write([document(OWN), shared + b"/d1"])
         assert shop.keys_after(shared, cursor) == [shared + b"/d1"]
@@ -223,8 +225,24 @@ def test_tenants_are_refused_until_all_processes_know_the_new_entries(
     shop.write([document(OWN, 1)])
     assert shop.refreshed(follower) == [document(OWN, 1)]
     assert shop.keys_after(collection(OWN), cursor, times=False) == [document(OWN), document(OWN, 1)]
+    assert shop.keys_after(b"", cursor) == [shared + b"/d1", document(OWN, 1)]  # as from the disk of any replica
     with pytest.raises(HistoryGone):
         shop.keys_after(collection(OWN), cursor)
+
+
+def test_feed_of_the_table_does_not_begin_without_tenants_before_a_coordinator_has_answered(
+    shop: FollowedTenants,
+) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(HistoryOptions, "note_protocol", lambda *_: None)
+        for node in shop.cluster.nodes:  # as after a restart
+            options = node.node.service.reads.changefeeds.options
+            options.knows_groups = options.knows_protocol = False
+        with pytest.raises(Timeout):
+            shop.cursor_of(b"")
+    cursor = shop.cursor_of(b"")
+    shop.write([document(OWN)])
+    assert shop.keys_after(b"", cursor) == [document(OWN)]
 
 
 def test_client_sends_no_refresh_to_a_node_of_the_previous_protocol(shop: FollowedTenants, work: Counter[str]) -> None:

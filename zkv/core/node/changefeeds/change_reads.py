@@ -247,7 +247,7 @@ class ChangeReads:
             is_selective = True
             self._use_index(machine, read)
         is_kept = self._retention.demand(hosted, machine, group.keep_ms)
-        if is_kept and with_tenants and not machine.history.tenant_parts:
+        if is_kept and not machine.history.tenant_parts and (with_tenants or self._begins_with_tenants(timed)):
             self._retention.demand_options(hosted, machine)
             is_kept = False
         if not is_kept or (timed is not None and not self._times.demand_marks(hosted, machine)):
@@ -261,6 +261,11 @@ class ChangeReads:
         if reply is not None:
             self._reply(read.route, reply)
         return reply is not None
+
+    def _begins_with_tenants(self, group: ReadTimedChanges | None) -> bool:
+        """Whether the request begins a feed of the whole table, and the cluster may be able to give it the tenants."""
+        is_start = group is not None and not group.position and not group.prefix
+        return is_start and (self.options.knows_groups or not self.options.knows_protocol)
 
     def _use_index(self, machine: ShardStateMachine, read: WaitingRead) -> None:
         """Let the shard have an index. A read that it cannot serve yet extends it, which costs as much as its page."""

@@ -23,6 +23,7 @@ class HistoryOptions:
     def __init__(self, follower: MapFollower) -> None:
         self._follower = follower
         self.knows_groups = False
+        self.knows_protocol = False
 
     def follow(self, settings: StoredSettings) -> None:
         """Take the node's knowledge of the cluster. The node calls this before its first turn."""
@@ -30,6 +31,7 @@ class HistoryOptions:
 
     def note_protocol(self, protocol: int) -> None:
         """Note the protocol of the cluster. That of the members is not enough, because a merge passes options on."""
+        self.knows_protocol = True
         self.knows_groups = self.knows_groups or protocol >= COLLECTION_HISTORY.since
 
     def added_to(self, entry: SetChangeRetention, machine: ShardStateMachine) -> SetChangeRetention:

@@ -316,7 +316,9 @@ class ChangeHistory:
         if not self.keep_ms:
             return iter(())
         first = max(position, position_of(self._main.dropped + 1))
-        if self._recent and change_key(self.space, first) >= self._recent[0][0]:
+        # Only the engine knows which sequence has a tenant's change from before `tenant_parts`.
+        is_clear = with_apps or not self.tenant_parts or self.has_tenants(start, end, first)
+        if is_clear and self._recent and change_key(self.space, first) >= self._recent[0][0]:
             recent = self._recent[bisect_left(self._recent, (change_key(self.space, first), b"")) :]
             return _own(iter(recent), self.parts, start, end)
         main = self._scan(self._main, start, end, first)

@@ -23,14 +23,16 @@ from tests.core.node.app_users import (
     name_row,
     range_reads,
 )
-from tests.core.node.three_nodes import NAMES
-from tests.core.node.users import POLICY, answer, reason_of
+from tests.core.node.three_nodes import CLUSTER, NAMES
+from tests.core.node.users import POLICY, TOKEN, answer, reason_of
 from zkv.core.access.rules import AccessRules, Grant, Right, Role
 from zkv.core.formats import apps
 from zkv.core.formats.collection_ids import new_id
 from zkv.core.formats.documents import RIGHTS_PROBE
 from zkv.core.node.app_rights import catalogue_index
 from zkv.core.node.app_rights.request_needs import GROUPS, OPERATIONS
+from zkv.core.protocol.access_messages import UserRequest
+from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.messages import HeartbeatAck
 from zkv.core.protocol.owners import OWNER_LEASE_MS, OwnerAnswer
 from zkv.core.shard import atomic_batch as atomic
@@ -51,6 +53,7 @@ from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.layout.keys import former_key, name_key
 from zkv.ids import TableId
+from zkv.wire import codec
 
 NEW = new_id("shop", UUID)
 JOB = apps.queue_prefix("shop", b"mail") + b"ready/"
@@ -239,6 +242,21 @@ def test_changes_from_before_a_rename_need_the_right_on_the_former_database(
     followed.store(Put(OWN + bucket + b"d3", b""))
     assert history_reasons(followed, OWN, followed.version_of(document)) == {reason}
     assert history_reasons(followed, OWN, followed.version_of(name) + 1) == {None}
+
+
+def test_a_waiting_feed_gets_no_change_after_its_collection_has_left(followed: AppNodes) -> None:
+    nodes, answers = followed, followed.answers[followed.first]
+    assert nodes.permits(nodes.read(OWN + b"/d1"))
+    position = position_of(nodes.version_of(UNLISTED + b"/d1") + 1)
+    feed = ReadTimedChanges(77, *HEAD[1:3], 60_000, b"", b"", OWN, position, 60_000, 0, 0)
+    nodes.machines[nodes.first].inbox.append(codec.encode(UserRequest(TOKEN, RequestFrame(CLUSTER, 1, (feed,)))))
+    nodes.pass_ms(50)
+    nodes.store(Delete(name_key("shop", "orders")), name_row("bank", "orders", OWN))
+    nodes.pass_ms(OWNER_LEASE_MS + 100, 50)
+    assert not [reply for reply in answers if reply.id == feed.id]
+    nodes.ask(nodes.first, nodes.batch(Put(OWN + b"/d2", b"secret")))
+    nodes.pass_ms(100)
+    assert [reason_of(reply) for reply in answers if reply.id == feed.id] == [Reason.ACCESS_DENIED]
 
 
 def test_a_new_collection_is_usable_at_once(nodes: AppNodes) -> None:

@@ -56,7 +56,8 @@ Hosted = LocalReplica[ShardStateMachine]
 class ChangeReads:
     """Serves the changefeed reads of one node, and keeps those that wait for a change.
 
-    Shards without a changefeed cost nothing here.
+    Shards without a changefeed cost nothing here. The node sets `present_refusal`, because a read can wait for longer
+    than its user has the right.
     """
 
     def __init__(
@@ -79,6 +80,7 @@ class ChangeReads:
         self.waiting: dict[ShardId, WaitingReads] = {}
         self._check_at_ms = 0
         self.ahead_until_ms: dict[ShardId, int] = {}
+        self.present_refusal: Callable[[ReplyRoute, ReadChanges], refusals.Refusal | None] = lambda *_: None
 
     def next_ms(self) -> int:
         """When `run` must be called next, if no message arrives before."""
@@ -221,6 +223,9 @@ class ChangeReads:
             elif not is_changed and read.deadline_ms > self._host.now_ms and not _may_need_tick(read.group):
                 self._retention.demand(hosted, machine, read.group.keep_ms)
                 reads.active.append(read)
+            elif refusal := self.present_refusal(read.route, read.group):
+                reason, detail, retry_ms = refusal
+                self._reply(read.route, Rejected(read.group.id, reason, EFFECT_NONE, detail, retry_ms=retry_ms))
             elif not self._serve(hosted, machine, read):
                 reads.add(read, machine.history.index, machine.counter)
         if reads.is_empty:

@@ -63,6 +63,7 @@ class ClientFrames:
         self._peer_clocks = peer_clocks
         self._owners = pending.owners.known
         self._backlogged = service.queued.backlogged = backlogged
+        service.reads.changefeeds.present_refusal = self._present_refusal
 
     def submit(self, frame: RequestFrame, origin: bytes, cluster: int) -> None:
         """Handle a frame of a client that needs no login."""
@@ -209,6 +210,12 @@ class ClientFrames:
                 self._service.read_views.masked_table = None
             else:
                 self._submit(admitted, route, forward=forward)
+
+    def _present_refusal(self, route: ReplyRoute, group: Group) -> Refusal | None:
+        """Return why the user of a request that has waited may not make it any more."""
+        user = self._pending.owners.of(route).user
+        admitted = self._access.admitted(user, group, route.origin) if user else group
+        return admitted if isinstance(admitted, Refusal) else None
 
     def _note_times(self, frame: RequestFrame, route: tuple[NodeId, bytes]) -> bool:
         """Return whether the node has reached the time that the client has received."""

@@ -13,6 +13,7 @@ from tests.documents.store.stepping import Running, at_each_step
 from tests.documents.store.tenant_shop import INVOICES, TenantShop, invoices_of
 from zkv.core.client.changefeeds.changefeed import ChangesRequest
 from zkv.core.client.changefeeds.cursor import RangePosition, encode_cursor
+from zkv.core.client.request import WAIT
 from zkv.core.shard.changefeed.records import position_of
 from zkv.documents.errors import InvalidWatchToken
 from zkv.documents.methods import CollectionMethods
@@ -20,7 +21,7 @@ from zkv.documents.store.change_streams.collection_watch import CollectionWatch
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.watch_tokens import place_of, read_token, write_token
 from zkv.documents.store.layout.collection import Namespace
-from zkv.errors import HistoryGone, NoSuchTenant, Unavailable
+from zkv.errors import HistoryGone, NoSuchTenant, Timeout, Unavailable
 
 OTHER = USERS._replace(collection="other")
 both_placements = pytest.mark.parametrize("namespace", [USERS, INVOICES], ids=["shared", "tenant"])
@@ -300,3 +301,21 @@ def test_a_large_document_has_the_state_after_its_change():
     for letter in "ab":
         shop.run(shop.methods.update_one({"_id": 0}, {"$set": {"text": letter * 1_100_000}}))
     assert [one.document["text"][0] for one in shop.changes(watch)] == ["a", "b"]
+
+
+@both_placements
+@pytest.mark.parametrize("error", [Timeout, Unavailable])
+def test_a_wait_that_is_shorter_than_the_answer_of_a_shard_is_no_error(namespace, error):
+    shop, waits = Watched(namespace, exists=False), []
+
+    def answer_too_late(request: Any) -> None:
+        if getattr(getattr(request, "request", request), "kind", None) == WAIT:
+            waits.append(request)
+            raise error("no answer in time", effect="none")
+
+    watch = shop.watch()
+    shop.memory.before = answer_too_late
+    assert shop.ids(watch) == []
+    assert waits
+    shop.add(1)
+    assert shop.ids(watch) == [1]

@@ -37,7 +37,7 @@ from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import TABLE, loss_key, name_key
 from zkv.documents.store.layout.requests import Steps
-from zkv.errors import HistoryGone, InvalidRequest, NoSuchTable, ZkvError
+from zkv.errors import HistoryGone, InvalidRequest, NoSuchTable, Timeout, Unavailable, ZkvError
 
 T = TypeVar("T")
 Operation = Literal["insert", "update", "delete"]
@@ -215,11 +215,18 @@ class CollectionWatch(Generic[T]):
 
     def _await_name(self, wait_s: float) -> Steps[None]:
         is_due = self._state.environment().now_ms >= self._renew_ms
-        if is_due or not self._absence or (yield TimeLimited(wait_for_any(TABLE, *self._absence), wait_s)):
+        if is_due or not self._absence or (yield from self._may_have_changed(wait_s)):
             renewed = (yield from self._place_of_absence()) if is_due else self._reached
             yield from self._look()
             if self._collection is None:
                 self._reached = renewed
+
+    def _may_have_changed(self, wait_s: float) -> Steps[bool]:
+        """Wait for the name. A shard that does not answer within this wait has the client's time-out for `_look`."""
+        try:
+            return bool((yield TimeLimited(wait_for_any(TABLE, *self._absence), wait_s)))
+        except (Timeout, Unavailable):
+            return True
 
     def _look(self) -> Steps[None]:
         """Read whether the collection exists by now. Raises HistoryGone if one has come and gone."""

@@ -3,6 +3,7 @@
 import csv
 import json
 import os
+import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
@@ -152,6 +153,8 @@ def test_parquet_of_more_than_the_memory(billing: Any) -> None:
     parquet = pytest.importorskip("pyarrow.parquet")
     query = "SELECT id, repeat(md5(range::VARCHAR), 64) AS text FROM invoices, range(100000)"  # 600 MB
     words = [sys.executable, "-m", "zkv", "sql", "billing", query, "--all-tenants", "--out", "wide.parquet"]
-    _, status, usage = os.wait4(os.posix_spawn(sys.executable, words, os.environ | {MEMORY_VARIABLE: "256"}), 0)
-    assert (status, parquet.read_metadata("wide.parquet").num_rows) == (0, 300_000)
-    assert usage.ru_maxrss < 400 * 1024  # KiB, with the interpreter
+    # A process inherits the peak memory of its parent, so a small one starts the command.
+    measure = "import resource as r, subprocess as s, sys; s.check_call(sys.argv[1:]); print(r.getrusage(-1).ru_maxrss)"
+    output = subprocess.check_output([sys.executable, "-c", measure, *words], env=os.environ | {MEMORY_VARIABLE: "256"})
+    assert parquet.read_metadata("wide.parquet").num_rows == 300_000
+    assert int(output) < 400 * 1024  # KiB, with the interpreter

@@ -7,6 +7,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
@@ -75,6 +76,19 @@ def test_space_of_deleted_rows_is_freed(app: zkv.App, pool: Pool, monkeypatch: p
             assert only(app.sql(TOTAL)) == 2 * step
     [copy] = pool._idle.values()
     assert copy.instance.connection.execute("SELECT max(rowid) FROM stored.t0").fetchall()[0][0] < 6
+
+
+def test_compressed_rows_follow_their_changes(app: zkv.App, pool: Pool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stored_tables, "_PLAIN_MIN", 300)
+    invoices = invoices_of(app, a=[1] * 300)
+    with app.tenant("a"):
+        assert only(app.sql(TOTAL)) == 300
+        [copy] = pool._idle.values()
+        stored = "SELECT bool_or(compression <> 'Uncompressed') FROM pragma_storage_info('stored.t0')"
+        assert copy.instance.connection.execute(stored).fetchall() == [(True,)]
+        invoices.update_one({"id": 0}, {"$set": {"total": Decimal("0.125")}})
+        invoices.delete_one({"id": 1})
+        assert only(app.sql(TOTAL)) == Decimal("298.125")
 
 
 def test_least_recently_used_copy_goes_first(app: zkv.App, pool: Pool) -> None:
@@ -202,6 +216,7 @@ assert rows(report) == [(MADE, 1, True, True, 0)], rows(report)
 def test_spilled_files_survive_a_forked_child_but_not_their_process(app: zkv.App, tmp_path: Path) -> None:
     invoices_of(app, a=[1, 2])
     text = f"""
+from decimal import Decimal
 from pathlib import Path
 from zkv.client.reports.pool import pool_of_process
 total = lambda: only(app.sql({TOTAL!r}, all_tenants=True))

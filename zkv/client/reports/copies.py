@@ -36,7 +36,7 @@ class Copy:
         self._numbers = count()
         self._connection = connection = instance.connection
         self._begin, self._rollback = connection.extract_statements("BEGIN TRANSACTION READ ONLY; ROLLBACK")
-        connection.execute("CREATE SCHEMA stored")
+        connection.execute("ATTACH ':memory:' AS stored (COMPRESS)")
         if scope.all_tenants:
             connection.execute(f"CREATE TABLE {_ALL_TENANTS} ({TENANTS_COLUMNS})")
             connection.execute(f"CREATE VIEW main.{TENANTS} AS FROM {_ALL_TENANTS}")

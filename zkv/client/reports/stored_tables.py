@@ -26,6 +26,7 @@ Expires = Callable[[Rows], Sequence[int | None] | None]
 _OWN: Final = {"key": "UUID", "part": "BIGINT", TENANT: "VARCHAR", "expires": "BIGINT", "misfits": "VARCHAR"}
 _INSERT_BYTES: Final = 512 * 1024  # of JSON in one statement, whose parser needs many times that memory
 _DELETED_MIN: Final = 10_000  # fewer deleted rows are not worth a rewrite
+_PLAIN_MIN: Final = 20_000  # fewer new rows are not worth their compression
 _STATEMENT_BYTES: Final = 4 * 1024  # about what DuckDB keeps of a small change
 
 
@@ -38,6 +39,7 @@ class StoredTable:
         self.parts: dict[int, Part] = {}
         self.rows = self.written = 0
         self._deleted, self._has_deleted = 0, False
+        self._plain = 0  # the rows that were written since the last compression
         self._columns = {f"c{at}": one for at, one in enumerate(need.used)}
         self._types: dict[str, str] = {}  # of the table in DuckDB, which the first rows create
         self._row = msgspec.defstruct("Row", [*_OWN, *self._columns], gc=False)
@@ -72,6 +74,7 @@ class StoredTable:
             )
             self.written += len(text) + _STATEMENT_BYTES
         self.rows += len(added)
+        self._plain += len(added)
 
     def expire(self, now_ms: int) -> None:
         """Delete the rows that have expired. A write that renews a document brings it again."""
@@ -93,6 +96,7 @@ class StoredTable:
     def show(self, digits: Digits | None) -> None:
         """Let the view have all columns in their order. `digits` cover the decimals that a report reads, if any."""
         self._adapt()
+        self._compress()
         if self._view is not None and (digits is None or self._view == digits.sql):
             return
         digits, values = digits or widest([]), {}
@@ -156,6 +160,12 @@ class StoredTable:
             self._connection.execute(f"ALTER TABLE {self._name} ALTER {place} TYPE {types[place]}")
         self._types, self._view, self._statements = types, None, {}
 
+    def _compress(self) -> None:
+        """Compress the rows if many are new. That halves their memory, and the time of a grouping by texts."""
+        if self._plain >= max(self.rows // 4, _PLAIN_MIN):
+            self._connection.execute("CHECKPOINT stored")
+            self.written, self._plain = self.written + self._plain * _STATEMENT_BYTES, 0
+
     def _delete(self, condition: str, value: object) -> None:
         if not self.rows:
             return
@@ -166,6 +176,7 @@ class StoredTable:
         if self._deleted > max(self.rows // 2, _DELETED_MIN):  # DuckDB keeps the space of deleted rows
             self._connection.execute(f"CREATE OR REPLACE TABLE {self._name} AS FROM {self._name}")
             self.written, self._deleted = self.written + self._deleted * _STATEMENT_BYTES, 0
+            self._plain = self.rows
 
     def _execute(self, text: str, *values: object) -> list[Any]:
         if text not in self._statements:

@@ -5,7 +5,7 @@ All of this blocks. For asyncio, it runs in a thread, which passes the requests 
 
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from zkv.client.reports.catalogues import catalogue_of
 from zkv.client.reports.copies import Copy
@@ -23,6 +23,7 @@ from zkv.documents.store.following.follower import Follower
 from zkv.errors import AccessDeniedError, InvalidRequest, Timeout, TooLarge, ZkvError
 
 T = TypeVar("T")
+_SIGNALLED: Final = "Query interrupted"  # DuckDB raises this in place of the exception of a signal's handler
 
 
 class CheckedReport:
@@ -51,6 +52,10 @@ class CheckedReport:
             if around.deadline.has_ended or isinstance(error, Ended):
                 raise self._request.timeout() from None
             raise _explained(error) from None
+        except RuntimeError as error:
+            if error.args == (_SIGNALLED,):
+                raise KeyboardInterrupt from None
+            raise
 
     def _new_copy(self, around: Surroundings) -> Copy:
         source = (around.source or Follower)(around.store, self._scope)
@@ -103,6 +108,10 @@ class CheckedReport:
                 copy.release(list(others or copy.tables))
             if not others:
                 raise
+        except BaseException as error:
+            # The source can go on after a request. But a signal's handler raises anywhere, also amid some changes.
+            copy.is_sound = isinstance(error, ZkvError | Ended)
+            raise
         return self._next_batch(around, copy)
 
     def _bind(self, copy: Copy, moment: Moment) -> None:

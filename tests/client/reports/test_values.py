@@ -196,6 +196,9 @@ def test_decimals_share_a_scale_that_widens(app: zkv.App) -> None:
         ("SELECT ?", [[Decimal("1." + "1" * 30), 10**19]]),
         ("SELECT total + ? FROM invoices", [Decimal("1E-36")]),
         ("SELECT coalesce(sum(total), 0.001) FROM invoices", []),
+        ("SELECT lag(total, 1, 0.001) OVER () FROM invoices", []),
+        ("SELECT id FROM invoices WHERE total = '100.251'", []),
+        ("SELECT id FROM invoices WHERE id >= '0.4'", []),
         ("SELECT sum(total) FROM invoices UNION ALL SELECT sum(total * total) FROM invoices", []),
     ],
 )
@@ -203,6 +206,57 @@ def test_query_that_would_round_is_refused(app: zkv.App, query: str, values: lis
     invoices_of(app, a=["100.25"])
     with app.tenant("a"), pytest.raises(zkv.InvalidRequest, match="round"):
         app.sql(query, values).to_list()
+
+
+def test_parameter_can_be_a_float_that_is_not_finite(app: zkv.App) -> None:
+    assert rows(app.sql("SELECT isnan(?), isinf(?)", [float("nan"), float("-inf")])) == [(True, True)]
+
+
+def test_text_that_a_cast_would_change_is_refused(app: zkv.App) -> None:
+    invoices_of(app, a=[1])
+    count, zoned = "SELECT count(*) FROM invoices WHERE ", "2026-02-01T01:30:00+02:00"
+    with app.tenant("a"):
+        for condition, exact, changed in [
+            ("made = ?", ["2026-01-31T23:30:00Z"], [zoned]),
+            ("made = ?", ["2026-01-31 23:30:00+00:00"], ["2026-01-31 18:30:00 -05"]),
+            ("made = ?::TIMESTAMP AND state != ?", ["2026-01-31 23:30", zoned], [zoned, "2026-01-31 23:30"]),
+            ("made IN (?, ?)", ["2026-01-31 23:30", "2026-01-31"], ["2026-01-31", zoned]),
+            ("made = ?", ["2026-01-31 23:30:00 UTC"], ["2026-02-01 00:30:00 Europe/Madrid"]),
+            ("id >= ?", ["0.0"], ["0.4"]),
+        ]:
+            assert only(app.sql(count + condition, exact)) == 1
+            with pytest.raises(zkv.InvalidRequest, match=r"DuckDB would (ignore the time zone|round)"):
+                app.sql(count + condition, changed).to_list()
+        with pytest.raises(zkv.InvalidRequest, match="TIMESTAMPTZ"):
+            app.sql(f"{count} made = '{zoned}'").to_list()
+        assert only(app.sql(count + "made = ?::TIMESTAMPTZ", [zoned])) == 1
+        assert only(app.sql(count + "total::DECIMAL(9, 0) = '1.004'::DECIMAL(9, 2) AND total = '1.00'")) == 1
+
+
+def test_secret_of_a_kind_is_hidden_in_the_table_of_its_base_model(app: zkv.App) -> None:
+    class Smtp(BaseModel):
+        host: str
+        password: SecretStr
+
+    class Channel(BaseModel):
+        kind: str
+        key: str | None = None
+        settings: dict[str, Any]
+
+    class Mail(BaseModel):
+        kind: Literal["mail"] = "mail"
+        key: SecretStr
+        settings: Smtp
+
+    channels = app.collection("channels", Channel, tag="kind")
+    app.collection("channels", Mail, tag="kind").insert_one(
+        Mail(key="hidden", settings={"host": "h", "password": "hidden"})
+    )
+    channels.raw.insert_one({"kind": "web", "settings": {"port": 80}})
+    assert app.sql("FROM channels ORDER BY kind").to_list() == [
+        {"kind": "mail", "settings": {"host": "h"}},
+        {"kind": "web", "settings": {"port": 80}},
+    ]
 
 
 @pytest.mark.slow

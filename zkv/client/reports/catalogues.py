@@ -11,12 +11,13 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from zkv.client import guards
 from zkv.client.migrations.declarations import Declarations
+from zkv.client.reports.casts import require_exact
 from zkv.client.reports.columns import Column, collision, quoted
 from zkv.client.reports.decimals import Digits
 from zkv.client.reports.instances import Instance, duckdb
 from zkv.client.reports.parameters import Parameters
-from zkv.client.reports.plans import needs_of, require_exact
-from zkv.client.reports.tables import Table, base_model
+from zkv.client.reports.plans import needs_of
+from zkv.client.reports.tables import Table, base_model, secrets_of
 from zkv.errors import InvalidRequest
 
 T = TypeVar("T")
@@ -66,8 +67,8 @@ class Catalogue:
         return self._once((query, parameters.names), self._plan, query, parameters)
 
     def require_exact(self, query: str, parameters: Parameters, digits: Digits) -> None:
-        """Raise InvalidRequest if DuckDB would round a decimal of the query, while the tables have these digits."""
-        self._once((query, parameters.scales, digits.sql), self._require_exact, query, parameters, digits)
+        """Raise InvalidRequest if DuckDB would change a value of the query, while the tables have these digits."""
+        self._once((query, digits.sql, *parameters.precisions), self._require_exact, query, parameters, digits)
 
     def _add(self, table: Table) -> None:
         columns = table.columns()
@@ -98,7 +99,7 @@ class Catalogue:
 
     def _require_exact(self, query: str, parameters: Parameters, digits: Digits) -> None:
         with self._planner(digits) as connection:
-            require_exact(connection, query, parameters.values)
+            require_exact(connection, query, parameters.values, digits)
 
     @contextmanager
     def _planner(self, digits: Digits) -> Iterator["duckdb.DuckDBPyConnection"]:
@@ -163,4 +164,4 @@ def _table_of(declared: Declarations, name: str, per_tenant: bool) -> Table:
         return Table(name, per_tenant, None, tuple(indexes))
     model = base_model(models)
     indexes = [one.indexes for one in models if one.mapping.model is model.mapping.model]
-    return Table(name, per_tenant, model, tuple(indexes))
+    return Table(name, per_tenant, model, tuple(indexes), secrets_of(models))

@@ -1,34 +1,33 @@
 """Converts the values of a report's parameters to those that its columns have."""
 
-import re
 from collections.abc import Mapping, Sequence, Set
 from datetime import UTC, datetime, time
 from decimal import Decimal
 from enum import Enum
-from typing import Any, Final
+from typing import Any
 
 from bson import Decimal128, ObjectId
 
 from zkv.client.models.text_forms import is_stored_as_text
+from zkv.client.reports.casts import FRACTION, Precision, precision_of
 from zkv.client.reports.decimals import Digits
 from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
 from zkv.client.reports.plans import Values
 from zkv.errors import InvalidRequest
-
-_FRACTION: Final = re.compile(r"\s*[+-]?(?:[0-9]*\.[0-9]+(?:[Ee][+-]?[0-9]{1,3})?|[0-9]+\.?[Ee]-[0-9]{1,2})\s*")
 
 
 class Parameters:
     """The converted `values`. Raises InvalidRequest.
 
     - `digits` covers the decimals, and the texts that DuckDB would round to the type of a column beside them.
-    - `scales` has the scale of each decimal, on which the types in the plan depend.
+    - `precisions` has the place of each decimal or text that a cast could change, with what it could lose.
     - `are_naive` has, for each datetime, whether it lacks a zone.
     """
 
     def __init__(self, given: Values) -> None:
         self.digits = Digits()
-        self.scales: tuple[int, ...] = ()
+        self.precisions: list[tuple[int, type, Precision]] = []
+        self._place = 0
         self.are_naive: set[bool] = set()
         self.values: list[Any] | dict[str, Any]
         if isinstance(given, Mapping) and all(isinstance(name, str) for name in given):
@@ -45,6 +44,7 @@ class Parameters:
         return tuple(self.values) if isinstance(self.values, dict) else len(self.values)
 
     def _converted(self, value: Any) -> Any:
+        self._place += 1
         if isinstance(value, Enum):
             return self._converted(value.value)
         if isinstance(value, Decimal | Decimal128):
@@ -56,7 +56,9 @@ class Parameters:
             return {self._converted(key): self._converted(one) for key, one in value.items()}
         if isinstance(value, list | tuple | Set):
             return self._items(list(value))
-        if isinstance(value, str) and _FRACTION.fullmatch(value) and self.digits.add(Decimal(value)) is None:
+        if isinstance(value, str) and any(precision := precision_of(value)):
+            self.precisions.append((self._place, str, precision))
+        if isinstance(value, str) and FRACTION.fullmatch(value) and self.digits.add(Decimal(value)) is None:
             self.digits.scale = DECIMAL_DIGITS_MAX  # so only a report with decimals is refused
         is_text = isinstance(value, ObjectId) or (is_stored_as_text(type(value)) and not isinstance(value, time))
         return str(value) if is_text else value
@@ -71,5 +73,5 @@ class Parameters:
         if (text := self.digits.add(value)) is None:
             what = f"a decimal among the values is not finite, or they need more than {DECIMAL_DIGITS_MAX} digits"
             raise InvalidRequest(what, advice="round it with `quantize`")
-        self.scales += (len(text.partition(".")[2]),)
+        self.precisions.append((self._place, Decimal, Precision(len(text.partition(".")[2]))))
         return Decimal(text)

@@ -9,7 +9,6 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
 from zkv.errors import InvalidRequest
 
 if TYPE_CHECKING:
@@ -37,7 +36,7 @@ def needs_of(connection: "DuckDBPyConnection", query: str, values: Values = ()) 
     The connection has the empty tables with all their columns, and no access to files. Nobody else uses it meanwhile.
     DuckDB needs the `values` of the parameters for their types, but the result holds for all values.
     """
-    parsed, plan = _bound(connection, query, values)
+    parsed, plan = bound(connection, query, values)
     # The pattern of COLUMNS can be a parameter, or another expression that changes.
     reads_any_column = any(node.get("class") == "STAR" and node["columns"] for node in parsed)
     needs: dict[str, frozenset[str]] = {}
@@ -56,29 +55,12 @@ def needs_of(connection: "DuckDBPyConnection", query: str, values: Values = ()) 
     return needs
 
 
-def require_exact(connection: "DuckDBPyConnection", query: str, values: Values = ()) -> None:
-    """Raise InvalidRequest if DuckDB would round a decimal, although the query does not ask for that.
-
-    It does so where a sum or product, which has all 38 digits, must share a type with a value of a larger scale.
-    """
-    for cast in [node for node in _nodes(_bound(connection, query, values)[1]) if node.get("type") == "OPERATOR_CAST"]:
-        for old, new in zip(_decimals(cast["arguments"]), _decimals(cast["return_type"]), strict=False):
-            if new["width"] == DECIMAL_DIGITS_MAX and new["scale"] < old["scale"]:
-                what = f"DuckDB would round a decimal of the report from {old['scale']} to {new['scale']} places"
-                advice = f"use `round`, or cast the value beside it to DECIMAL(38, {old['scale']})"
-                raise InvalidRequest(what, advice=advice)
-
-
-def _decimals(kind: object) -> Iterator[Node]:
-    return (node for node in _nodes(kind) if node.get("type") == "DECIMAL_TYPE_INFO")
-
-
-def _bound(connection: "DuckDBPyConnection", query: str, values: Values) -> tuple[list[Node], object]:
+def bound(connection: "DuckDBPyConnection", query: str, values: Values) -> tuple[list[Node], object]:
     """Return the nodes of the parsed query, and its bound plan."""
     statements = _serialized(connection, "json_serialize_sql(?::VARCHAR)", query)["statements"]
     if len(statements) != 1:
         raise InvalidRequest(f"the report has {len(statements)} statements", advice=_ONE_QUERY)
-    parsed = list(_nodes(statements))
+    parsed = list(nodes(statements))
     for node in parsed:
         if node.get("type") == "TABLE_FUNCTION":
             _check_table_function(node["function"]["function_name"].lower())
@@ -118,7 +100,7 @@ def _listed(names: list[str]) -> str:
 
 def _serialized(connection: "DuckDBPyConnection", call: str, query: str) -> Node:
     [(text,)] = connection.execute(f"SELECT {call}", [query]).fetchall()
-    result: Node = json.loads(text)
+    result: Node = json.loads(text.replace('"value":NAN', '"value":NaN'))  # DuckDB's spelling is not Python's
     if result["error"]:
         is_mistake = result["error_type"] in ("parser", "binder", "catalog", "conversion")
         advice = "correct the query" if is_mistake else _ONE_QUERY
@@ -126,7 +108,8 @@ def _serialized(connection: "DuckDBPyConnection", call: str, query: str) -> Node
     return result
 
 
-def _nodes(tree: object) -> Iterator[Node]:
+def nodes(tree: object) -> Iterator[Node]:
+    """Yield each object within a tree of JSON."""
     pending = [tree]
     while pending:
         part = pending.pop()
@@ -138,4 +121,4 @@ def _nodes(tree: object) -> Iterator[Node]:
 
 
 def _operators(plan: object) -> Iterator[Node]:
-    return (node for node in _nodes(plan) if isinstance(node.get("type"), str) and node["type"].startswith("LOGICAL_"))
+    return (node for node in nodes(plan) if isinstance(node.get("type"), str) and node["type"].startswith("LOGICAL_"))

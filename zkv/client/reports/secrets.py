@@ -10,6 +10,18 @@ def is_secret(shape: Shape) -> bool:
     return any(_has_secret(one, []) for one in shape.annotations)
 
 
+def contains_secret(shape: Shape) -> bool:
+    """Whether a value can have a secret at any depth."""
+    pending, seen = [shape], []
+    while pending:
+        if (one := pending.pop()).annotations not in seen:
+            if is_secret(one):
+                return True
+            seen.append(one.annotations)
+            pending += [one.items, one.entries, *(field.shape for kind in one.models for field in fields_in(kind))]
+    return False
+
+
 def _has_secret(hint: Any, outer: list[Any]) -> bool:
     kind = get_origin(hint) or hint
     if hasattr(kind, "get_secret_value"):

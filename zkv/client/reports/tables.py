@@ -9,9 +9,10 @@ from typing import Any, Final, NamedTuple
 
 from zkv.client.models.indexes import DeclaredIndexes
 from zkv.client.models.methods import Declaration
-from zkv.client.models.shapes import ANY, Refused
+from zkv.client.models.shapes import ANY, Field, Refused, Shape
 from zkv.client.models.values import Values
 from zkv.client.reports.columns import Column, Misfit, columns_of, json_type
+from zkv.client.reports.secrets import contains_secret
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.index_builds.awaited_ttls import DeclaredTtls
 from zkv.documents.store.layout import field_cutting
@@ -23,12 +24,16 @@ _PAGE_DOCUMENTS: Final = 256  # `field_cutting` takes many small documents toget
 
 
 class Table(NamedTuple):
-    """What the program has declared about a collection. A collection of dicts has no `model`."""
+    """What the program has declared about a collection. A collection of dicts has no `model`.
+
+    `secrets` has the stored name and annotations of each field in which any model of the collection has a secret.
+    """
 
     name: str
     per_tenant: bool
     model: Declaration[Any] | None
     indexes: tuple[DeclaredIndexes, ...]
+    secrets: tuple[tuple[str, tuple[Any, ...]], ...] = ()
 
     @property
     def is_naive(self) -> bool:
@@ -46,7 +51,7 @@ class Table(NamedTuple):
             return [Column("document", None, json_type(ANY, Values("utc")))]
         mapping = self.model.mapping
         with mapping.refusing("it cannot be a table"):
-            fields = {one.name: (one.stored, one.shape) for one in mapping.fields}
+            fields = {one.name: (one.stored, self._shape_of(one)) for one in mapping.fields}
             if columns := columns_of(fields, mapping.values(), (mapping.shape,)):
                 return columns
             raise Refused(f"{mapping.model.__name__} has no field that is not a secret", "give it one")
@@ -71,6 +76,18 @@ class Table(NamedTuple):
         for start in range(0, len(contents), _PAGE_DOCUMENTS):
             found += _page(self.model, contents[start : start + _PAGE_DOCUMENTS], names, is_unsettled)
         return found
+
+    def _shape_of(self, field: Field) -> Shape:
+        """A column also gets the values of the other models, so it must know their secrets."""
+        own = field.shape.annotations
+        others = [hint for name, hints in self.secrets if name == field.stored and hints != own for hint in hints]
+        return Shape(*own, *others) if others else field.shape
+
+
+def secrets_of(models: Sequence[Declaration[Any]]) -> tuple[tuple[str, tuple[Any, ...]], ...]:
+    """Return the `secrets` of a table with these models."""
+    fields = [field for one in models for field in one.mapping.fields if contains_secret(field.shape)]
+    return tuple((name, field.shape.annotations) for field in fields for name in field.names)
 
 
 def base_model(models: Sequence[Declaration[Any]]) -> Declaration[Any]:

@@ -205,7 +205,7 @@ import duckdb
 assert duckdb.sql("SELECT current_setting('TimeZone')").fetchall() == [("Asia/Bangkok",)]
 given = MADE.astimezone(timezone(timedelta(hours=7)))
 report = app.sql('''SELECT made, month(made::TIMESTAMPTZ), made = ?, made = TIMESTAMPTZ '2026-02-01 01:30:00+02',
-    abs(epoch(now()::TIMESTAMP) - epoch(now())) FROM invoices''', [given], all_tenants=True)
+    epoch_us(now()::TIMESTAMP) - epoch_us(now()) FROM invoices''', [given], all_tenants=True)
 assert rows(report) == [(MADE, 1, True, True, 0)], rows(report)
 """
     done = program(text, tmp_path, TZ="Asia/Bangkok", LC_ALL="th_TH.UTF-8")

@@ -9,6 +9,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from copy import deepcopy
+from dataclasses import dataclass
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -25,10 +26,17 @@ from zkv.core.formats.documents import DOCUMENTS
 from zkv.testing import Cluster
 
 T = TypeVar("T")
-_TENANTS, _ROUNDS, _WRITERS = 1_000, 5, 32
+_TENANTS, _ROUNDS, _WRITERS = 1_000, 7, 32
 _ROUND_S, _IDLE_S, _READS = 1, 10, 100
 _FOLLOWED, _UNFOLLOWED = "shop", "blog"
 _DOCUMENT = bytes(300)
+
+
+@dataclass
+class _Note:
+    id: int
+    customer: int
+    text: str
 
 
 def _collection(app: str, tenant: int, number: int = 0) -> bytes:
@@ -40,6 +48,7 @@ class _Trial:
         self._pids = [cluster.pid(name) for name in cluster.running() if name.startswith("node")]
         self._client = client
         self._numbers = count()
+        self._apps: dict[str, tuple[zkv.AsyncApp, zkv.AsyncTypedCollection[_Note]]] = {}
         self._collections = {
             app: [_collection(app, one) for one in range(_TENANTS)] for app in (_FOLLOWED, _UNFOLLOWED)
         }
@@ -59,16 +68,24 @@ class _Trial:
             for row, value in ((b"/d%d" % number, _DOCUMENT), (b"/i%d" % number, b"1"), (b"/n", b"1")):
                 txn.put(collection + row, value, table=DOCUMENTS)
 
-    async def write_rate(self, app: str) -> float:
-        began, first = time.monotonic(), next(self._numbers)
+    async def raw_rate(self, app: str) -> float:
+        return await _rate(lambda number: self.insert(self._collections[app][number % _TENANTS]))
 
-        async def write() -> None:
-            while time.monotonic() < began + _ROUND_S:
-                await self.insert(self._collections[app][next(tenant) % _TENANTS])
+    async def typed_rate(self, name: str) -> float:
+        """Insert models into tenants of an app, as its users do."""
+        app, notes = self._apps[name]
 
-        tenant = count()
-        await asyncio.gather(*[write() for _ in range(_WRITERS)])
-        return (next(self._numbers) - first) / (time.monotonic() - began)
+        async def insert(number: int) -> None:
+            with app.tenant(number % _WRITERS):
+                await notes.insert_one(_Note(next(self._numbers), number % 100, "x" * len(_DOCUMENT)))
+
+        return await _rate(insert)
+
+    async def declare(self, name: str) -> None:
+        app = self._client.app(name)
+        self._apps[name] = app, app.collection("notes", _Note, per_tenant=True, indexes=["customer"])
+        await asyncio.gather(*map(app.tenants.create, range(_WRITERS)))
+        await self.typed_rate(name)
 
     async def write_cost(self, app: str) -> float:
         """The nodes' CPU time in microseconds for one insert."""
@@ -113,6 +130,17 @@ class _Trial:
             await self._client.ask(feed.next_request(), timeout_s=30)
 
 
+async def _rate(insert: Callable[[int], Awaitable[None]]) -> float:
+    began, numbers = time.monotonic(), count()
+
+    async def write() -> None:
+        while time.monotonic() < began + _ROUND_S:
+            await insert(next(numbers))
+
+    await asyncio.gather(*[write() for _ in range(_WRITERS)])
+    return next(numbers) / (time.monotonic() - began)
+
+
 async def _compare(what: str, first: Callable[[], Awaitable[float]], second: Callable[[], Awaitable[float]]) -> None:
     pairs = [(await first(), await second()) for _ in range(_ROUNDS)]
     one, other = median([one for one, _ in pairs]), median([other for _, other in pairs])
@@ -133,8 +161,10 @@ async def _measure(cluster: Cluster) -> None:
             sys.stdout.write(
                 f"% of a core in the {who}, without and with 1,000 idle watchers: {before:.1f} and {after:.1f}\n"
             )
-        rates = [partial(trial.write_rate, app) for app in (_UNFOLLOWED, _FOLLOWED)]
-        await _compare("inserts a second, in a shard without and with these watchers", *rates)
+        await asyncio.gather(*map(trial.declare, (_UNFOLLOWED, _FOLLOWED)))
+        for what, rate in (("models", trial.typed_rate), ("raw rows", trial.raw_rate)):
+            rates = [partial(rate, app) for app in (_UNFOLLOWED, _FOLLOWED)]
+            await _compare(f"inserts of {what} a second, in a shard without and with these watchers", *rates)
         costs = [partial(trial.write_cost, app) for app in (_UNFOLLOWED, _FOLLOWED)]
         await _compare("microseconds of the nodes for an insert, in the same two shards", *costs)
         for watcher in watchers:

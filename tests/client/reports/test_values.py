@@ -212,6 +212,34 @@ def test_parameter_can_be_a_float_that_is_not_finite(app: zkv.App) -> None:
     assert rows(app.sql("SELECT isnan(?), isinf(?)", [float("nan"), float("-inf")])) == [(True, True)]
 
 
+def test_time_zone_shifts_a_time_the_right_way_or_is_refused(app: zkv.App) -> None:
+    invoices_of(app, a=[1])
+    berlin = "AT TIME ZONE 'Europe/Berlin'"
+    local = f"made::TIMESTAMPTZ {berlin}"
+
+    def value(expression: str, *values: object) -> Any:
+        return only(app.sql(f"SELECT {expression} FROM invoices GROUP BY 1", values))
+
+    with app.tenant("a"):
+        assert value(f"({local})::DATE") == value(f"(made AT TIME ZONE 'UTC' {berlin})::DATE") == date(2026, 2, 1)
+        midnight = MADE - timedelta(minutes=30)
+        assert value(f"date_trunc('day', {local}) {berlin}") == value(f"TIMESTAMP '2026-02-01' {berlin}") == midnight
+        assert value("made AT TIME ZONE ?", "UTC") == value("made::TIMESTAMPTZ AT TIME ZONE 'UTC'") == MADE
+        for wrong in [
+            (f"date_trunc('day', made {berlin})",),
+            ("made AT TIME ZONE ?", "Europe/Berlin"),
+            ("timezone(state, made + INTERVAL 1 DAY)",),
+            (f"(CASE WHEN id = 0 THEN made ELSE {local} END) {berlin}",),
+            (f"list_transform([made], lambda one: one {berlin})",),
+            (f"? {berlin}", MADE),
+        ]:
+            with pytest.raises(zkv.InvalidRequest, match="the wrong way"):
+                value(*wrong)
+        with pytest.raises(zkv.InvalidRequest, match="could be either"):
+            value(f"date_trunc('day', {local})")
+    assert only(app.sql(f"SELECT TIMESTAMPTZ '{MADE}' {berlin}")).isoformat() == "2026-02-01T00:30:00"
+
+
 def test_text_that_a_cast_would_change_is_refused(app: zkv.App) -> None:
     invoices_of(app, a=[1])
     count, zoned = "SELECT count(*) FROM invoices WHERE ", "2026-02-01T01:30:00+02:00"

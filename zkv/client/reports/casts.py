@@ -7,19 +7,16 @@ beside it, and loses the places or the time zone that this type lacks.
 import re
 from collections.abc import Iterator
 from decimal import Decimal
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from zkv.client.reports.decimals import Digits
 from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
-from zkv.client.reports.plans import Node, Values, bound, nodes
+from zkv.client.reports.plans import Node, nodes
 from zkv.errors import InvalidRequest
-
-if TYPE_CHECKING:
-    from duckdb import DuckDBPyConnection
 
 FRACTION: Final = re.compile(r"\s*[+-]?(?:[0-9]*\.[0-9]+(?:[Ee][+-]?[0-9]{1,3})?|[0-9]+\.?[Ee]-[0-9]{1,2})\s*")
 _ZONED: Final = re.compile(r"\s*[0-9]{4}[-/ .][-0-9/ .T]+:[0-9:.]+(\s*[+-][0:]*[1-9].*|\s+(?!UTC\s*$)[A-Za-z].*)")
-_TIMESTAMPS: Final = ("TIMESTAMP", "TIMESTAMP_SEC", "TIMESTAMP_MS", "TIMESTAMP_NS")
+TIMESTAMPS: Final = ("TIMESTAMP", "TIMESTAMP_SEC", "TIMESTAMP_MS", "TIMESTAMP_NS")
 _INTEGERS: Final = ("TINYINT", "SMALLINT", "INTEGER", "BIGINT", "HUGEINT")
 
 
@@ -37,9 +34,9 @@ def precision_of(text: str) -> Precision:
     return Precision(has_zone=bool(_ZONED.fullmatch(text)))
 
 
-def require_exact(connection: "DuckDBPyConnection", query: str, values: Values, digits: Digits) -> None:
-    """Raise InvalidRequest if a cast would change a value. The tables of the connection have these digits."""
-    for cast in [node for node in nodes(bound(connection, query, values)[1]) if node.get("type") == "OPERATOR_CAST"]:
+def require_exact(plan: object, digits: Digits) -> None:
+    """Raise InvalidRequest if a cast of a bound plan would change a value. Its tables have these digits."""
+    for cast in [node for node in nodes(plan) if node.get("type") == "OPERATOR_CAST"]:
         for old, new in zip(_decimals(cast["arguments"]), _decimals(cast["return_type"]), strict=False):
             if _is_implied(new, digits):
                 _require_places(old["scale"], new["scale"])
@@ -55,7 +52,7 @@ def _texts(expression: Node) -> list[str]:
 
 def _require_held(precision: Precision, kind: Node, digits: Digits) -> None:
     for node in nodes(kind):
-        if precision.has_zone and node.get("id") in _TIMESTAMPS:
+        if precision.has_zone and node.get("id") in TIMESTAMPS:
             what = "DuckDB would ignore the time zone of a text that the report uses as a time"
             raise InvalidRequest(what, advice="pass a datetime, or cast the text as in `?::TIMESTAMPTZ`")
         if node.get("id") in _INTEGERS:

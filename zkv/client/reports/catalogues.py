@@ -16,8 +16,9 @@ from zkv.client.reports.columns import Column, collision, quoted
 from zkv.client.reports.decimals import Digits
 from zkv.client.reports.instances import Instance, duckdb
 from zkv.client.reports.parameters import Parameters
-from zkv.client.reports.plans import needs_of
+from zkv.client.reports.plans import bound, needs_of
 from zkv.client.reports.tables import Table, base_model, secrets_of
+from zkv.client.reports.zones import has_local_times, require_local_arguments
 from zkv.errors import InvalidRequest
 
 T = TypeVar("T")
@@ -37,7 +38,10 @@ class Need(NamedTuple):
 
 
 class Plan(NamedTuple):
-    """What a query reads. `are_naive` has, for each table of which it reads datetimes, whether they lack a zone."""
+    """What a query reads. `are_naive` has, for each table of which it reads datetimes, whether they lack a zone.
+
+    In an exact plan, it also has True if the query computes local times.
+    """
 
     statement: Any
     needs: list[Need]
@@ -66,9 +70,10 @@ class Catalogue:
         """Check a query, unless that was done. Raises InvalidRequest."""
         return self._once((query, parameters.names), self._plan, query, parameters)
 
-    def require_exact(self, query: str, parameters: Parameters, digits: Digits) -> None:
-        """Raise InvalidRequest if DuckDB would change a value of the query, while the tables have these digits."""
-        self._once((query, digits.sql, *parameters.precisions), self._require_exact, query, parameters, digits)
+    def exact_plan(self, query: str, parameters: Parameters, digits: Digits) -> Plan:
+        """Return the plan for tables with these digits. Raises InvalidRequest if DuckDB would change a value."""
+        key = query, parameters.names, digits.sql, *parameters.precisions
+        return self._once(key, self._exact_plan, query, parameters, digits)
 
     def _add(self, table: Table) -> None:
         columns = table.columns()
@@ -97,9 +102,15 @@ class Catalogue:
         are_naive = frozenset(need.table.is_naive for need in needs for one in need.used if one.type.has_times)
         return Plan(statement, needs, self._all_tenants and TENANTS in used, are_naive)
 
-    def _require_exact(self, query: str, parameters: Parameters, digits: Digits) -> None:
+    def _exact_plan(self, query: str, parameters: Parameters, digits: Digits) -> Plan:
+        plan = self.plan(query, parameters)
         with self._planner(digits) as connection:
-            require_exact(connection, query, parameters.values, digits)
+            _, operators = bound(connection, query, parameters.values)
+        require_exact(operators, digits)
+        are_naive = plan.are_naive | parameters.are_naive
+        if False in are_naive:
+            require_local_arguments(operators)
+        return plan._replace(are_naive=are_naive | {True}) if has_local_times(operators) else plan
 
     @contextmanager
     def _planner(self, digits: Digits) -> Iterator["duckdb.DuckDBPyConnection"]:

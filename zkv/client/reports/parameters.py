@@ -13,6 +13,7 @@ from zkv.client.reports.casts import FRACTION, Precision, precision_of
 from zkv.client.reports.decimals import Digits
 from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
 from zkv.client.reports.plans import Values
+from zkv.client.reports.zones import UTC_NAME
 from zkv.errors import InvalidRequest
 
 
@@ -20,7 +21,7 @@ class Parameters:
     """The converted `values`. Raises InvalidRequest.
 
     - `digits` covers the decimals, and the texts that DuckDB would round to the type of a column beside them.
-    - `precisions` has the place of each decimal or text that a cast could change, with what it could lose.
+    - `precisions` has the place of each value on which the exactness of a query can depend, with its class and form.
     - `are_naive` has, for each datetime, whether it lacks a zone.
     """
 
@@ -51,12 +52,13 @@ class Parameters:
             return self._decimal(value if isinstance(value, Decimal) else value.to_decimal())
         if isinstance(value, datetime):
             self.are_naive.add(value.utcoffset() is None)
+            self.precisions.append((self._place, datetime, Precision(has_zone=value.utcoffset() is not None)))
             return value if value.utcoffset() is None else value.astimezone(UTC).replace(tzinfo=None)
         if isinstance(value, Mapping):
             return {self._converted(key): self._converted(one) for key, one in value.items()}
         if isinstance(value, list | tuple | Set):
             return self._items(list(value))
-        if isinstance(value, str) and any(precision := precision_of(value)):
+        if isinstance(value, str) and (any(precision := precision_of(value)) or value == UTC_NAME):
             self.precisions.append((self._place, str, precision))
         if isinstance(value, str) and FRACTION.fullmatch(value) and self.digits.add(Decimal(value)) is None:
             self.digits.scale = DECIMAL_DIGITS_MAX  # so only a report with decimals is refused

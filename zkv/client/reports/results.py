@@ -33,7 +33,7 @@ _object_of: Final = lru_cache(1_024)(as_object)
 class Query(NamedTuple):
     """A checked query, and the connection that has its tables, in a read-only transaction.
 
-    `are_naive` has, for each of its tables with datetimes, whether they lack a zone.
+    `are_naive` has, for each of its tables with datetimes, whether they lack a zone, and True for local times.
     """
 
     connection: "DuckDBPyConnection"
@@ -44,8 +44,8 @@ class Query(NamedTuple):
     def in_utc(self) -> bool:
         """Whether a TIMESTAMP of the result is in UTC. Raises InvalidRequest if nothing can tell."""
         if len(self.are_naive) > 1:
-            what = 'the report reads datetimes with and without times="naive", so those of its result could be either'
-            raise InvalidRequest(what, advice="cast each one in the result to TIMESTAMPTZ for UTC, or to VARCHAR")
+            what = 'the report has times in UTC and local or "naive" ones, so a TIMESTAMP of its result could be either'
+            raise InvalidRequest(what, advice="cast one in UTC to TIMESTAMPTZ, and any other to DATE or VARCHAR")
         return True not in self.are_naive
 
 

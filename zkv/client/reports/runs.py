@@ -79,7 +79,7 @@ class CheckedReport:
         if plan.needs or plan.lists_tenants:
             self._bind(copy, self._refresh(around, copy))
         digits = self._digits(copy)
-        self._catalogue.require_exact(request.query, request.parameters, digits)
+        plan = self._catalogue.exact_plan(request.query, request.parameters, digits)
         with self._pool.working(copy, around.deadline):
             copy.show(plan.needs, digits)
             self._pool.lend_threads(copy, sum(copy.tables[one.table.name].rows for one in plan.needs))

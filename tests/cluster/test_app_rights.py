@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
@@ -248,6 +249,11 @@ def test_the_right_to_read_an_app_suffices_to_watch(cluster: Cluster, shop: zkv.
             reader.client.documents(TWIN).secrets.watch()
 
 
+@dataclass
+class Draft:
+    id: int
+
+
 def test_a_reader_watches_only_what_was_written_in_its_app(shop: zkv.App, admin: zkv.Client, cluster: Cluster) -> None:
     with zkv.connect(target(cluster, "rita"), timeout_s=30) as reader:
         watcher = reader.app("shop").collection("news").watch(timeout_s=30)
@@ -264,6 +270,9 @@ def test_a_reader_watches_only_what_was_written_in_its_app(shop: zkv.App, admin:
         documents.run(admin.ask, renaming)
         with pytest.raises(zkv.HistoryGone):
             documents.run(reader.ask, RowFeed(collection, before).next_batch(30))
-        watcher = reader.app("shop").collection("drafts").watch(timeout_s=30)
-        shop.collection("drafts").insert_one({"_id": 2})
-        assert next(watcher).id == 2
+        app = reader.app("shop")
+        watcher = app.collection("drafts", Draft).watch(timeout_s=30)
+        for number in (2, 3):
+            shop.collection("drafts").insert_one({"_id": number})
+            assert next(watcher).id == number
+            assert len(app.sql("SELECT id FROM drafts").to_list()) == number - 1

@@ -51,7 +51,7 @@ from zkv.core.shard.stamped_reads import StampedRead, StampedReserve
 from zkv.core.shard.transactions.records import Participant
 from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.documents.store.layout.keys import former_key, name_key
+from zkv.documents.store.layout.keys import former_key, loss_key, name_key
 from zkv.ids import TableId
 from zkv.wire import codec
 
@@ -231,17 +231,51 @@ def test_the_changes_of_a_forgotten_collection_belong_to_nobody(followed: AppNod
     assert history_reasons(followed, UNLISTED, version) == {Reason.HISTORY_GONE}
 
 
-@pytest.mark.parametrize("bucket", [b"/", b"!/", b"7/", b"!7/"])
-@pytest.mark.parametrize(("former", "reason"), [(b"bank\0orders", Reason.HISTORY_GONE), (b"team_a\0orders", None)])
-def test_changes_from_before_a_rename_need_the_right_on_the_former_database(
-    followed: AppNodes, bucket: bytes, former: bytes, reason: Reason | None
-) -> None:
-    document, name = OWN + bucket + b"d2", OWN + bucket + b"r" + bytes(8)
-    followed.store(Put(document, b"secret"))
-    followed.store(atomic.PutWithTtl(name, former, 60_000))
-    followed.store(Put(OWN + bucket + b"d3", b""))
-    assert history_reasons(followed, OWN, followed.version_of(document)) == {reason}
-    assert history_reasons(followed, OWN, followed.version_of(name) + 1) == {None}
+def write_and_move(nodes: AppNodes, collection: bytes, *record: atomic.AtomicOperation) -> int:
+    """Write in the database `bank`, rename into `shop`, and return the version of the write."""
+    nodes.store(name_row("bank", "moved", collection), Put(collection + b"/d2", b"secret"))
+    version = nodes.version_of(collection + b"/d2")
+    nodes.store(Delete(collection + b"/d2"))
+    nodes.store(Delete(name_key("bank", "moved")), name_row("shop", "moved", collection), *record)
+    return version
+
+
+def assert_history_begins_now(nodes: AppNodes, collection: bytes, earlier: int) -> None:
+    assert history_reasons(nodes, collection, earlier) == {Reason.HISTORY_GONE}
+    nodes.store(Put(collection + b"/d3", b""))
+    assert history_reasons(nodes, collection, nodes.version_of(collection + b"/d3")) == {None}
+    assert history_reasons(nodes, collection, earlier) == {Reason.HISTORY_GONE}
+
+
+def test_a_shard_without_the_root_refuses_the_changes_from_before_a_move(followed: AppNodes) -> None:
+    moved = new_id("bank", UUID)
+    assert_history_begins_now(followed, moved, write_and_move(followed, moved))
+
+
+@pytest.mark.parametrize(("origin", "suffix"), [("bank", b""), ("shop", b""), ("shop", b"\0" + NEW)])
+def test_a_writer_cannot_delete_the_proof_of_a_move(followed: AppNodes, origin: str, suffix: bytes) -> None:
+    moved, loss = new_id(origin, UUID), loss_key("bank", "moved") + suffix
+    record = Put(loss, bson.encode({"heads": [moved + b"/"], "at": 1, "renamed": 1}))
+    name = atomic.PutWithTtl(moved + b"/r" + bytes(8), b"bank\0moved", 60_000)
+    version = write_and_move(followed, moved, record, name)
+    assert followed.permits(followed.batch(Delete(name.key)))
+    assert not followed.permits(followed.batch(Delete(loss)))
+    assert_history_begins_now(followed, moved, version)
+
+
+def test_a_rename_within_a_database_keeps_the_changes_readable(followed: AppNodes) -> None:
+    followed.store(name_row("shop", "old", NEW), Put(NEW + b"/d2", b""))
+    record = Put(loss_key("shop", "old"), bson.encode({"heads": [NEW + b"/"], "at": 1, "renamed": 1}))
+    followed.store(Delete(name_key("shop", "old")), name_row("shop", "new", NEW), record)
+    assert history_reasons(followed, NEW, followed.version_of(NEW + b"/d2")) == {None}
+
+
+def test_an_answer_without_the_times_of_moves_opens_no_changes(followed: AppNodes) -> None:
+    followed.store(name_row("shop", "new", NEW), Put(NEW + b"/d2", b""))
+    followed.machines[followed.first].node.service.reads.changefeeds.options.knows_groups = False
+    feed = ReadTimedChanges(*HEAD, b"", b"", NEW, position_of(followed.version_of(NEW + b"/d2")), 1_000, 0, 0)
+    assert followed.permits(followed.read(NEW + b"/d2"))
+    assert reason_of(answer(followed, followed.first, feed)) is Reason.UNAVAILABLE
 
 
 def test_a_waiting_feed_gets_no_change_after_its_collection_has_left(followed: AppNodes) -> None:

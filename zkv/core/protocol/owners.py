@@ -5,6 +5,7 @@ Both may be lost, delayed or duplicated.
 
 from typing import Final
 
+from zkv.core.commit_times import Time
 from zkv.core.message import Message
 from zkv.ids import TableId
 
@@ -28,3 +29,13 @@ class OwnerAnswer(Message, tag=211, frozen=True, gc=False):
 
     question: OwnerQuestion
     owners: tuple[tuple[str, ...], ...]
+
+
+class OwnersAndMoves(OwnerAnswer, tag=218, frozen=True, gc=False):
+    """The answer in a cluster that has COLLECTION_HISTORY.
+
+    `moves` has for each id a time after which the collection was in no other database, or 0 if none of its changes
+    can be from there.
+    """
+
+    moves: tuple[Time, ...]

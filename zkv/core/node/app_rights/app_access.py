@@ -7,11 +7,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from zkv.core.access.rules import AccessRules, Right
+from zkv.core.commit_times import is_partial
 from zkv.core.formats import apps
 from zkv.core.formats.collection_ids import ID_BYTES
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.app_rights.catalogue_index import NAMES, value_in
-from zkv.core.node.app_rights.former_owners import owners_since
 from zkv.core.node.app_rights.owner_leases import OwnerLeases
 from zkv.core.node.app_rights.owner_service import OwnerService
 from zkv.core.node.app_rights.request_needs import needs_of
@@ -22,12 +22,13 @@ from zkv.core.node.refusals import Refusal, reject_reason
 from zkv.core.node.request_service import RequestService
 from zkv.core.node.transactions.status_sender import StatusSender
 from zkv.core.node.turn_mode import TurnMode
+from zkv.core.protocol.features import COLLECTION_HISTORY, older_node
 from zkv.core.protocol.owners import RESTORING, UNLISTED_BUDGET_MS, OwnerAnswer, OwnerQuestion
 from zkv.core.protocol.required_rights import right_for
 from zkv.core.raft.replica import Role
 from zkv.core.shard.atomic_batch import AtomicGroup
-from zkv.core.shard.changefeed.messages import ReadChanges
-from zkv.core.shard.changefeed.records import version_at
+from zkv.core.shard.changefeed.messages import Changes, ReadChanges
+from zkv.core.shard.changefeed.timed_messages import TimedChanges
 from zkv.core.shard.commands import ReadGroup, Reason, ScanGroup
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.core.shard.read_views.messages import PinnedRequest
@@ -51,7 +52,8 @@ _UNKNOWN_OWNER: Final = Refusal(
     _RETRY_MS,
 )
 _FORGOTTEN: Final = Refusal(Reason.HISTORY_GONE, "the collection was dropped or replaced")
-_MOVED: Final = Refusal(Reason.HISTORY_GONE, "the user may not read the former database of the collection")
+_MOVED: Final = Refusal(Reason.HISTORY_GONE, "the collection may have been in another database at that time")
+_UNKNOWN_MOVES: Final = Refusal(Reason.UNAVAILABLE, older_node(COLLECTION_HISTORY), 100)
 
 _Owners = list[tuple[Right, tuple[str, ...]]]  # each right is needed on all of its databases
 
@@ -78,7 +80,7 @@ class AppAccess:
         self._requests = requests
         self._mode = mode
         self._known = OwnerLeases(TableId(0))
-        self._service = OwnerService(host, shards, self._send)
+        self._service = OwnerService(host, shards, self._send, requests.reads.changefeeds.options)
 
     def admitted(self, rules: AccessRules, user: str, group: Group, table: TableId) -> Group | Refusal:
         """Return the request as the node may serve it, or why the user may not make it now."""
@@ -129,7 +131,7 @@ class AppAccess:
             found += [(Right.WRITE, index.owners(collection)) for collection in needs.listed]
         if isinstance(group, ReadChanges) and group.position and (Right.READ, ()) in found:
             return _FORGOTTEN
-        if refusal := _refusal_by_owners(rules, user, found) or self._refusal_by_past(rules, user, group, needs):
+        if refusal := _refusal_by_owners(rules, user, found):
             return refusal
         if is_unknown or (needs.changes_listings and index is None):
             self.is_active = True
@@ -141,16 +143,19 @@ class AppAccess:
             return replace(group, budget_ms=min(group.budget_ms, UNLISTED_BUDGET_MS))
         return group
 
-    def _refusal_by_past(self, rules: AccessRules, user: str, group: Group, needs: RowNeeds) -> Refusal | None:
-        """A request for changes also needs the right on the databases that its collections have left since then."""
-        hosted = self._host.hosted.get(group.shard)
-        if not (isinstance(group, ReadChanges) and group.position) or hosted is None or hosted.machine is None:
-            return None
-        if hosted.replica.role is Role.LEADER and not hosted.replica.is_current:
-            return _NEW_LEADER
-        for _, collection in sorted(needs.collections):
-            former = owners_since(hosted.machine, collection, version_at(group.position))
-            if not all(rules.permits_database(user, Right.READ, database) for database in former):
+    def refusal_of_page(self, group: ReadChanges, page: Changes) -> Refusal | None:
+        """For a request that `admitted` has just passed: why its user may not get these changes.
+
+        A change counts as one of another database unless its time is after the last move of its collection.
+        """
+        times = [time for time, _ in page.times] if isinstance(page, TimedChanges) else [0] * len(page.changes)
+        for _, prefix in sorted(needs_of(group, _no_value).collections):
+            collection = prefix[:ID_BYTES]
+            moved_at = self._known.moved_at(collection)
+            if moved_at is None:
+                return _UNKNOWN_MOVES
+            own = (time for change, time in zip(page.changes, times, strict=True) if collection in change[0])
+            if moved_at and any(time <= moved_at or is_partial(time) for time in own):
                 return _MOVED
         return None
 

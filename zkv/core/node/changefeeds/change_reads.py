@@ -56,8 +56,8 @@ Hosted = LocalReplica[ShardStateMachine]
 class ChangeReads:
     """Serves the changefeed reads of one node, and keeps those that wait for a change.
 
-    Shards without a changefeed cost nothing here. The node sets `present_refusal`, because a read can wait for longer
-    than its user has the right.
+    Shards without a changefeed cost nothing here. The node sets `refusal_of_page`, because a user's right depends
+    on the times of the changes, and can end while a read waits.
     """
 
     def __init__(
@@ -80,7 +80,7 @@ class ChangeReads:
         self.waiting: dict[ShardId, WaitingReads] = {}
         self._check_at_ms = 0
         self.ahead_until_ms: dict[ShardId, int] = {}
-        self.present_refusal: Callable[[ReplyRoute, ReadChanges], refusals.Refusal | None] = lambda *_: None
+        self.refusal_of_page: Callable[[ReplyRoute, ReadChanges, Changes], refusals.Refusal | None] = lambda *_: None
 
     def next_ms(self) -> int:
         """When `run` must be called next, if no message arrives before."""
@@ -223,9 +223,6 @@ class ChangeReads:
             elif not is_changed and read.deadline_ms > self._host.now_ms and not _may_need_tick(read.group):
                 self._retention.demand(hosted, machine, read.group.keep_ms)
                 reads.active.append(read)
-            elif refusal := self.present_refusal(read.route, read.group):
-                reason, detail, retry_ms = refusal
-                self._reply(read.route, Rejected(read.group.id, reason, EFFECT_NONE, detail, retry_ms=retry_ms))
             elif not self._serve(hosted, machine, read):
                 reads.add(read, machine.history.index, machine.counter)
         if reads.is_empty:
@@ -264,8 +261,19 @@ class ChangeReads:
             return self._serve_untimed(machine, read, is_late=is_late, is_selective=is_selective)
         reply = self._timed_reply(hosted, machine, timed, read, is_late=is_late)
         if reply is not None:
-            self._reply(read.route, reply)
+            self._reply_if_permitted(read, reply)
         return reply is not None
+
+    def _reply_if_permitted(self, read: WaitingRead, reply: Changes | Rejected) -> None:
+        group = read.group
+        if (
+            isinstance(reply, Changes)
+            and group.position
+            and (refusal := self.refusal_of_page(read.route, group, reply))
+        ):
+            reason, detail, retry_ms = refusal
+            reply = Rejected(group.id, reason, EFFECT_NONE, detail, retry_ms=retry_ms)
+        self._reply(read.route, reply)
 
     def _begins_with_tenants(self, group: ReadTimedChanges | None) -> bool:
         """Whether the request begins a feed of the whole table, and the cluster may be able to give it the tenants."""
@@ -347,7 +355,7 @@ class ChangeReads:
                 return True
             read.position = page.position
             if page.changes or page.position < now:
-                self._reply(read.route, page)
+                self._reply_if_permitted(read, page)
                 return True
         is_late = is_late or _may_need_tick(group)  # this shard resolves no time
         if is_late:

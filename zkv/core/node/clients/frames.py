@@ -26,6 +26,7 @@ from zkv.core.protocol.frames import (
     UserForward,
 )
 from zkv.core.protocol.messages import Hello
+from zkv.core.shard.changefeed.messages import Changes, ReadChanges
 from zkv.core.shard.commands import ReadGroup, Reason, Values
 from zkv.core.shard.read_views.messages import PauseWrites, PinnedRequest
 from zkv.core.shard.request_groups import Group
@@ -63,7 +64,7 @@ class ClientFrames:
         self._peer_clocks = peer_clocks
         self._owners = pending.owners.known
         self._backlogged = service.queued.backlogged = backlogged
-        service.reads.changefeeds.present_refusal = self._present_refusal
+        service.reads.changefeeds.refusal_of_page = self._refusal_of_page
 
     def submit(self, frame: RequestFrame, origin: bytes, cluster: int) -> None:
         """Handle a frame of a client that needs no login."""
@@ -211,11 +212,9 @@ class ClientFrames:
             else:
                 self._submit(admitted, route, forward=forward)
 
-    def _present_refusal(self, route: ReplyRoute, group: Group) -> Refusal | None:
-        """Return why the user of a request that has waited may not make it any more."""
+    def _refusal_of_page(self, route: ReplyRoute, group: ReadChanges, page: Changes) -> Refusal | None:
         user = self._pending.owners.of(route).user
-        admitted = self._access.admitted(user, group, route.origin) if user else group
-        return admitted if isinstance(admitted, Refusal) else None
+        return self._access.refusal_of_page(user, group, page, route.origin) if user else None
 
     def _note_times(self, frame: RequestFrame, route: tuple[NodeId, bytes]) -> bool:
         """Return whether the node has reached the time that the client has received."""

@@ -17,6 +17,7 @@ from zkv.core.protocol.access_messages import PolicyAnswer, PolicyRequest
 from zkv.core.protocol.client_access import LOGIN_ENDED, NO_LOGIN, ClientAccess, no_right, refused_event
 from zkv.core.protocol.required_rights import right_for
 from zkv.core.raft.ready import Rng
+from zkv.core.shard.changefeed.messages import Changes, ReadChanges
 from zkv.core.shard.commands import ReadGroup, Reason
 from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.request_groups import Group
@@ -130,6 +131,19 @@ class UserAccess:
         if isinstance(result, Refusal) and result.reason is Reason.ACCESS_DENIED and not is_probe:
             self.clients.record(refused_event(origin, user, right, table.name))
         return result
+
+    def refusal_of_page(self, user: str, group: ReadChanges, page: Changes, origin: bytes) -> Refusal | None:
+        """Return why the user may not get these changes. The request can have waited for longer than its right."""
+        admitted = self.admitted(user, group, origin)
+        if isinstance(admitted, Refusal):
+            return admitted
+        shard_map, hosted = self._follower.map, self._host.hosted[group.shard]
+        assert shard_map is not None
+        assert hosted.machine is not None
+        table = shard_map.tables[hosted.machine.descriptor.table]
+        if self.clients.rules.permits(user, right_for(group), table.name):
+            return None
+        return self._apps.refusal_of_page(group, page)
 
     def masked_table(self, user: str) -> TableId | None:
         """The table `documents`, unless the user may read all of it. See `ReadViews.masked_table`."""

@@ -388,6 +388,8 @@ class Catalogue:
                 Put(collection.roots[0] + DESCRIPTION, describe_rename(source._asdict(), target._asdict())),
                 *(_removal(other, stamp, collection) if other is not None else ()),
             ]
+            if source.database != target.database:
+                operations.append(reused_names.departure_row(collection, stamp, EARLIER_NAME_TTL_MS))
             losers = [collection] if other is None else [collection, other]
             if (yield from self._change(collection, operations, renames=True, losers=losers)):
                 self.forget(target)

@@ -34,6 +34,12 @@ def loss_row(collection: Collection, stamp: int, *, is_rename: bool = False) -> 
     return PutWithTtl(loss_key(*collection.namespace), value, _TTL_MS)
 
 
+def departure_row(collection: Collection, stamp: int, ttl_ms: int) -> PutWithTtl:
+    """Build the row which tells nodes that the collection has left its database (rule 79). No name can replace it."""
+    key = loss_key(collection.namespace.database, "\0") + collection.id
+    return PutWithTtl(key, loss_row(collection, stamp, is_rename=True).value, ttl_ms)
+
+
 def drop_rows(collection: Collection, stamp: int, successor: Collection | None) -> list[AtomicOperation]:
     """Build the rows that streams need when a collection is dropped, or replaced by the rename of `successor`."""
     uuid = PutWithTtl(CATALOGUE_UUIDS + collection.id, collection.uuid, _TTL_MS)

@@ -251,6 +251,8 @@ def test_client_sends_no_refresh_to_a_node_of_the_previous_protocol(shop: Follow
         endpoint.protocol = COLLECTION_HISTORY.since - 1
     with pytest.raises(Unavailable, match="upgrade all coordinators and nodes"):
         shop.follower(collection(OWN))
+    with pytest.raises(Unavailable, match=r"^watching .* upgrade all coordinators and nodes"):
+        shop.cursor_of(collection(OWN))
     assert not work
 
 

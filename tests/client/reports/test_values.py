@@ -200,6 +200,8 @@ def test_decimals_share_a_scale_that_widens(app: zkv.App) -> None:
         ("SELECT id FROM invoices WHERE total = '100.251'", []),
         ("SELECT id FROM invoices WHERE id >= '0.4'", []),
         ("SELECT sum(total) FROM invoices UNION ALL SELECT sum(total * total) FROM invoices", []),
+        ("SELECT median(total) FROM invoices", []),
+        ("SELECT quantile_cont(total, [0.5]) OVER () FROM invoices", []),
     ],
 )
 def test_query_that_would_round_is_refused(app: zkv.App, query: str, values: list[Any]) -> None:

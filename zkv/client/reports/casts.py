@@ -17,6 +17,7 @@ from zkv.errors import InvalidRequest
 FRACTION: Final = re.compile(r"\s*[+-]?(?:[0-9]*\.[0-9]+(?:[Ee][+-]?[0-9]{1,3})?|[0-9]+\.?[Ee]-[0-9]{1,2})\s*")
 _ZONED: Final = re.compile(r"\s*[0-9]{4}[-/ .][-0-9/ .T]+:[0-9:.]+(\s*[+-][0:]*[1-9].*|\s+(?!UTC\s*$)[A-Za-z].*)")
 TIMESTAMPS: Final = ("TIMESTAMP", "TIMESTAMP_SEC", "TIMESTAMP_MS", "TIMESTAMP_NS")
+_INTERPOLATING: Final = ("median", "quantile_cont", "mad")
 _INTEGERS: Final = ("TINYINT", "SMALLINT", "INTEGER", "BIGINT", "HUGEINT")
 
 
@@ -35,7 +36,11 @@ def precision_of(text: str) -> Precision:
 
 
 def require_exact(plan: object, digits: Digits) -> None:
-    """Raise InvalidRequest if a cast of a bound plan would change a value. Its tables have these digits."""
+    """Raise InvalidRequest if a bound plan would change a value. Its tables have these digits."""
+    for call in [node for node in nodes(plan) if "qname" in node and "return_type" in node]:
+        if (name := call["qname"]["path"][-1]) in _INTERPOLATING and any(_decimals(call["return_type"])):
+            what = f"DuckDB would round the result of {name} to the places of its decimals"
+            raise InvalidRequest(what, advice="cast them to DOUBLE, or use `quantile_disc`, which picks one of them")
     for cast in [node for node in nodes(plan) if node.get("type") == "OPERATOR_CAST"]:
         for old, new in zip(_decimals(cast["arguments"]), _decimals(cast["return_type"]), strict=False):
             if _is_implied(new, digits):

@@ -170,19 +170,25 @@ def _export_rdb(path: str, address: str, timeout_s: float) -> None:
 
 
 def _rows(client: zkv.Client, table: str, prefix: bytes | None, *, with_ttls: bool) -> Iterator[_Row]:
-    """Yield the rows of a table. The next page is requested before the caller writes the current one."""
+    """Yield the rows of a table. The nodes read the next page while the caller writes the current one."""
     scan = Scan(table, prefix=prefix, headers=True)
     pending = client.ask(request) if (request := scan.next_request()) is not None else None
+    rows: Iterable[_Row] = ()
     while pending is not None:
         page = pending.result()
         scan.add_page(page)
         pending = client.ask(request) if (request := scan.next_request()) is not None else None
-        rows = [_Row(key, value) for key, _, value in page.rows if table != apps.TABLE or not _is_transient(key)]
-        yield from _with_expiry(client, table, [one.key for one in rows]) if with_ttls and rows else rows
+        found = [row for row in page.rows if table != apps.TABLE or not _is_transient(row[0])]
+        if with_ttls and found:
+            earlier, rows = rows, _with_expiry(client, table, [key for key, _, _ in found])
+        else:
+            earlier, rows = rows, [_Row(key, value) for key, _, value in found]
+        yield from earlier
+    yield from rows
 
 
 def _with_expiry(client: zkv.Client, table: str, keys: list[bytes]) -> Iterator[_Row]:
-    """A page has no TTLs, so its rows are read again. No row gets a later time than it has."""
+    """A page has no TTLs, so this begins to read its rows again. No row gets a later time than it has."""
     asked_ms = int(time.time() * 1_000)
     request: KeyRequest[dict[bytes, bytes | None]]
     request = KeyRequest(
@@ -195,11 +201,16 @@ def _with_expiry(client: zkv.Client, table: str, keys: list[bytes]) -> Iterator[
         single=False,
     )
     request.keeps_headers = True
-    stored = client.ask(request).result()
-    for key in keys:
-        if (raw := stored[key]) is not None:
-            row, left_ms = unpack_row_with_ttl(raw)
-            yield _Row(key, value_of(raw, row.value), None if left_ms is None else asked_ms + left_ms)
+    pending = client.ask(request)
+
+    def rows() -> Iterator[_Row]:
+        stored = pending.result()
+        for key in keys:
+            if (raw := stored[key]) is not None:
+                row, left_ms = unpack_row_with_ttl(raw)
+                yield _Row(key, value_of(raw, row.value), None if left_ms is None else asked_ms + left_ms)
+
+    return rows()
 
 
 def _permanent(row: _Row) -> _Row:

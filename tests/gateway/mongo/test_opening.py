@@ -16,6 +16,7 @@ from zkv.core.access.rules import Right
 from zkv.core.client.changefeeds.cursor import RangePosition, decode_cursor, encode_cursor
 from zkv.core.client.request import READ, SCAN, KeyRequest
 from zkv.core.commit_times import later_by
+from zkv.core.formats.upkeep import APPS_WITH_TENANTS
 from zkv.core.shard.changefeed.records import position_after, position_of
 from zkv.core.shard.commands import Put
 from zkv.documents.errors import Code
@@ -301,9 +302,9 @@ def test_no_command_reaches_rows_beyond_the_grant(secured: Secured, user: str) -
     assert bool(requests) == (user == "browser")
     reads = [one for one in requests if isinstance(one, KeyRequest) and one.kind in (READ, SCAN)]
     keys = {item if one.kind == READ else item.start for one in reads for item in one.items}
-    # Names are listed for `listDatabases`, and are filtered.
+    # Names and apps are listed for `listDatabases`, and are filtered.
     others = {key for key in keys if not key.startswith(own) and b"transactions/" not in key}
-    assert others <= {CATALOGUE_NAMES}
+    assert others <= {CATALOGUE_NAMES, APPS_WITH_TENANTS}
 
 
 def test_a_resume_token_has_no_key_of_another_collection(secured: Secured) -> None:

@@ -132,7 +132,7 @@ def list_databases(state: StoreState, *, with_tenants: bool) -> Steps[list[str]]
     ]
     names = {one.namespace.database for one in found}
     authority = state.catalogue.authority
-    for app in (yield from apps_with_tenants()) if with_tenants else ():
+    for app in (yield from apps_with_tenants()) if with_tenants and authority.may_some(Right.READ) else ():
         if authority.may_some(Right.READ, app):
             prefixes = [tenants.catalogue_prefix(partition) + b"n" for partition in apps.partitions(app)]
             for listed in (yield from concurrently([listed_names(prefix) for prefix in prefixes])):

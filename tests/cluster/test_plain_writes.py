@@ -73,6 +73,7 @@ OTHERS = {
     *("tenant", "current_tenant", "around_job", "pipeline", "open", "lock", "lease", "snapshot", "close", "tell"),
     *("result", "wait", "watch", "set_quota", "set_leader_zone", "split_table", "merge_shards", "move_replica"),
     *("transfer_leadership", "cache_statistics"),
+    *("sql", "names"),  # a transaction's function cannot call the first, and the second only lists
 }
 
 

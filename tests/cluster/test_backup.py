@@ -172,7 +172,7 @@ def test_interrupted_restore_names_the_next_step(
     assert dict(client.scan(table="east")) == before
 
 
-def test_restore_replaces_a_table_that_a_gateway_creates_meanwhile(
+def test_restore_drops_no_table_that_a_gateway_creates_meanwhile(
     client: zkv.Client, zkv_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path, address = str(tmp_path / "backup.zkv"), ["--address", zkv_cluster.address]
@@ -187,10 +187,11 @@ def test_restore_replaces_a_table_that_a_gateway_creates_meanwhile(
             client.put("gateway", "1", table="east")
         create_table(own, table, timeout_s)
 
-    monkeypatch.setattr("zkv.backup.staging.StagedTables.why_impossible", lambda _: "an old process")
+    client.drop_table("east")
     monkeypatch.setattr("zkv.backup.restoring.create_table", create)
-    assert run(["restore", path, "--replace", *address]) == 0
-    assert created == ["east"]
+    assert run(["restore", path, "--table", "east", *address]) == 1
+    assert (created, dict(client.scan(table="east"))) == (["east"], {b"gateway": b"1"})
+    assert run(["restore", path, "--table", "east", "--replace", *address]) == 0
     assert dict(client.scan(table="east")) == before
 
 

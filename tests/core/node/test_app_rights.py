@@ -48,7 +48,7 @@ from zkv.core.shard.read_views import messages as views
 from zkv.core.shard.read_views import spares
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.stamped_reads import StampedRead, StampedReserve
-from zkv.core.shard.transactions.records import Participant
+from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.layout.keys import former_key, loss_key, name_key
@@ -231,12 +231,21 @@ def test_the_changes_of_a_forgotten_collection_belong_to_nobody(followed: AppNod
     assert history_reasons(followed, UNLISTED, version) == {Reason.HISTORY_GONE}
 
 
-def write_and_move(nodes: AppNodes, collection: bytes, *record: atomic.AtomicOperation) -> int:
+def departure(database: str, collection: bytes) -> Put:
+    loss = {"heads": [collection + b"/"], "at": 1, "renamed": 1}
+    return Put(loss_key(database, "\0") + collection, bson.encode(loss))
+
+
+def move(collection: bytes, source: str, target: str) -> list[atomic.AtomicOperation]:
+    return [Delete(name_key(source, "moved")), name_row(target, "moved", collection), departure(source, collection)]
+
+
+def write_and_move(nodes: AppNodes, collection: bytes) -> int:
     """Write in the database `bank`, rename into `shop`, and return the version of the write."""
     nodes.store(name_row("bank", "moved", collection), Put(collection + b"/d2", b"secret"))
     version = nodes.version_of(collection + b"/d2")
     nodes.store(Delete(collection + b"/d2"))
-    nodes.store(Delete(name_key("bank", "moved")), name_row("shop", "moved", collection), *record)
+    nodes.store(*move(collection, "bank", "shop"))
     return version
 
 
@@ -252,15 +261,41 @@ def test_a_shard_without_the_root_refuses_the_changes_from_before_a_move(followe
     assert_history_begins_now(followed, moved, write_and_move(followed, moved))
 
 
-@pytest.mark.parametrize(("origin", "suffix"), [("bank", b""), ("shop", b""), ("shop", b"\0" + NEW)])
-def test_a_writer_cannot_delete_the_proof_of_a_move(followed: AppNodes, origin: str, suffix: bytes) -> None:
-    moved, loss = new_id(origin, UUID), loss_key("bank", "moved") + suffix
-    record = Put(loss, bson.encode({"heads": [moved + b"/"], "at": 1, "renamed": 1}))
-    name = atomic.PutWithTtl(moved + b"/r" + bytes(8), b"bank\0moved", 60_000)
-    version = write_and_move(followed, moved, record, name)
-    assert followed.permits(followed.batch(Delete(name.key)))
-    assert not followed.permits(followed.batch(Delete(loss)))
+@pytest.mark.parametrize("origin", ["bank", "shop"])
+def test_a_writer_cannot_delete_the_proof_of_a_move(followed: AppNodes, origin: str) -> None:
+    moved = new_id(origin, UUID)
+    version = write_and_move(followed, moved)
+    assert not followed.permits(followed.batch(Delete(departure("bank", moved).key)))
     assert_history_begins_now(followed, moved, version)
+
+
+@pytest.mark.parametrize("commit", [None, ELSEWHERE])
+def test_a_move_without_a_lasting_proof_is_refused(nodes: AppNodes, commit: CommitShard | None) -> None:
+    nodes.store(name_row("bank", "moved", NEW))
+    *names, proof = move(NEW, "bank", "shop")
+    lost_name = atomic.PutWithTtl(loss_key("bank", "moved"), proof.value, 86_400_000)
+    (reply,) = nodes.answer(nodes.first, nodes.batch(*names, lost_name, commit=commit))
+    assert reason_of(reply) is Reason.BAD_REQUEST
+    assert "upgrade this client or gateway" in repr(reply)
+    assert not nodes.version_of(name_key("shop", "moved"))
+
+
+def test_changes_from_the_time_when_a_move_needed_no_proof_are_refused(nodes: AppNodes) -> None:
+    def tell_protocol(protocol: int) -> None:
+        for name in NAMES:
+            nodes.machines[name].node.from_coordinator(HeartbeatAck(0, True, 1_700_000_000_000, 0, protocol))
+
+    tell_protocol(9)
+    start = ReadTimedChanges(*HEAD, b"", b"", NEW, b"", 60_000, 0, 0)
+    nodes.answer(nodes.first, start)
+    nodes.store(name_row("bank", "moved", NEW), Put(NEW + b"/d2", b"secret"))
+    version = nodes.version_of(NEW + b"/d2")
+    nodes.store(Delete(name_key("bank", "moved")))  # with the next line, what remains of a move by older processes
+    nodes.store(name_row("shop", "moved", NEW))
+    tell_protocol(10)
+    begun = nodes.reply_to(start)
+    assert_history_begins_now(nodes, NEW, version)
+    assert reason_of(nodes.reply_to(replace(start, position=begun.position))) is None
 
 
 def test_a_rename_within_a_database_keeps_the_changes_readable(followed: AppNodes) -> None:
@@ -285,7 +320,7 @@ def test_a_waiting_feed_gets_no_change_after_its_collection_has_left(followed: A
     feed = ReadTimedChanges(77, *HEAD[1:3], 60_000, b"", b"", OWN, position, 60_000, 0, 0)
     nodes.machines[nodes.first].inbox.append(codec.encode(UserRequest(TOKEN, RequestFrame(CLUSTER, 1, (feed,)))))
     nodes.pass_ms(50)
-    nodes.store(Delete(name_key("shop", "orders")), name_row("bank", "orders", OWN))
+    nodes.store(Delete(name_key("shop", "orders")), name_row("bank", "orders", OWN), departure("shop", OWN))
     nodes.pass_ms(OWNER_LEASE_MS + 100, 50)
     assert not [reply for reply in answers if reply.id == feed.id]
     nodes.ask(nodes.first, nodes.batch(Put(OWN + b"/d2", b"secret")))
@@ -334,7 +369,8 @@ def test_an_owner_is_renewed_ahead_and_follows_a_rename(lease_reads: bool, monke
     assert nodes.permits(read, other)
     nodes.pass_ms(2 * OWNER_LEASE_MS, step_ms=25)
     assert reason_of(answer(nodes, other, read)) is None
-    nodes.store(Delete(name_key("shop", "orders")), name_row("bank", "c", OWN), name_row("shop", "c", UNLISTED))
+    nodes.store(Delete(name_key("shop", "orders")), name_row("bank", "c", OWN), departure("shop", OWN))
+    nodes.store(name_row("shop", "c", UNLISTED))
     nodes.pass_ms(OWNER_LEASE_MS, step_ms=25)
     assert not nodes.permits(read, other)
     assert nodes.permits(nodes.read(UNLISTED + b"/d1"), other)

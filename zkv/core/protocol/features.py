@@ -54,6 +54,7 @@ CUTS_UNASKED: Final = Feature(10, "the cut of a key group without the coordinato
 
 # Nodes before it keep the changes of tenants' collections among those of app rows, and know neither
 # ReadSelectedChanges nor SetGroupOptions. Gateways before it write no `counts_tenants` into a resume token.
+# Clients before it rename between databases without the row of a departure. Delete `unrecorded_moves`.
 COLLECTION_HISTORY: Final = Feature(10, "watching the collections of tenants, and reports")
 
 

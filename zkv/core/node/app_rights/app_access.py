@@ -27,7 +27,9 @@ from zkv.core.protocol.owners import RESTORING, UNLISTED_BUDGET_MS, OwnerAnswer,
 from zkv.core.protocol.required_rights import right_for
 from zkv.core.raft.replica import Role
 from zkv.core.shard.atomic_batch import AtomicGroup
+from zkv.core.shard.changefeed.history import ChangeHistory
 from zkv.core.shard.changefeed.messages import Changes, ReadChanges
+from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.changefeed.timed_messages import TimedChanges
 from zkv.core.shard.commands import ReadGroup, Reason, ScanGroup
 from zkv.core.shard.key_layout import WriteBatch
@@ -41,6 +43,7 @@ from zkv.ids import NodeId, TableId
 _RETRY_MS: Final = 5
 _TURN_MS: Final = 2
 _NEVER_MS: Final = 2**62
+_NO_VERSION: Final = 2**63
 _NEW_LEADER: Final = Refusal(Reason.UNAVAILABLE, "the leader is new and cannot check rights yet", _RETRY_MS)
 _UNKNOWN_TABLE: Final = Refusal(Reason.UNAVAILABLE, "this node does not know a table of the transaction yet", _RETRY_MS)
 _RESTORE_RUNS: Final = Refusal(
@@ -143,7 +146,7 @@ class AppAccess:
             return replace(group, budget_ms=min(group.budget_ms, UNLISTED_BUDGET_MS))
         return group
 
-    def refusal_of_page(self, group: ReadChanges, page: Changes) -> Refusal | None:
+    def refusal_of_page(self, machine: ShardStateMachine, group: ReadChanges, page: Changes) -> Refusal | None:
         """For a request that `admitted` has just passed: why its user may not get these changes.
 
         A change counts as one of another database unless its time is after the last move of its collection.
@@ -156,6 +159,8 @@ class AppAccess:
                 return _UNKNOWN_MOVES
             own = (time for change, time in zip(page.changes, times, strict=True) if collection in change[0])
             if moved_at and any(time <= moved_at or is_partial(time) for time in own):
+                return _MOVED
+            if _precedes_proofs(machine.history, page, collection):
                 return _MOVED
         return None
 
@@ -233,6 +238,18 @@ def _refusal_by_owners(rules: AccessRules, user: str, found: _Owners) -> Refusal
         if not owners or not all(rules.permits_database(user, right, owner) for owner in owners):
             return _denial(user, f"{right} this collection", right, f"its database or on {apps.TABLE}")
     return None
+
+
+def _precedes_proofs(history: ChangeHistory, page: Changes, collection: bytes) -> bool:
+    """Whether the page has a change of the collection from the time when a move could leave no proof.
+
+    That time has ended once all nodes know COLLECTION_HISTORY, and `tenant_parts` begin after that.
+    """
+    latest = max([part.dropped for part in history.tenant_parts], default=_NO_VERSION)
+    return any(
+        version <= latest and collection in key and not history.has_tenants(key, key + b"\0", position_of(version))
+        for key, version, _ in page.changes
+    )
 
 
 def _no_value(key: bytes) -> bytes:

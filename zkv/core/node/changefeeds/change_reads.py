@@ -276,9 +276,13 @@ class ChangeReads:
         self._reply(read.route, reply)
 
     def _begins_with_tenants(self, group: ReadTimedChanges | None) -> bool:
-        """Whether the request begins a feed of the whole table, and the cluster may be able to give it the tenants."""
-        is_start = group is not None and not group.position and not group.prefix
-        return is_start and (self.options.knows_groups or not self.options.knows_protocol)
+        """Whether the request begins a feed, and the cluster may be able to give the shard its `tenant_parts`.
+
+        A feed of the whole table needs them for the tenants, and the user of an app needs them for its rights.
+        """
+        if group is None or group.position:
+            return False
+        return self.options.knows_groups or not (group.prefix or self.options.knows_protocol)
 
     def _use_index(self, machine: ShardStateMachine, read: WaitingRead) -> None:
         """Let the shard have an index. A read that it cannot serve yet extends it, which costs as much as its page."""

@@ -143,7 +143,7 @@ class UserAccess:
         table = shard_map.tables[hosted.machine.descriptor.table]
         if self.clients.rules.permits(user, right_for(group), table.name):
             return None
-        return self._apps.refusal_of_page(group, page)
+        return self._apps.refusal_of_page(hosted.machine, group, page)
 
     def masked_table(self, user: str) -> TableId | None:
         """The table `documents`, unless the user may read all of it. See `ReadViews.masked_table`."""

@@ -174,7 +174,7 @@ def test_page_is_refused_where_it_cannot_be_exact() -> None:
         "no skip or limit": things.find().skip(1),
         "skip or limit": things.find(limit=1),
         r"\$natural": things.find(sort="$natural"),
-        r"\$meta": things.find({"$text": {"$search": "a"}}, sort={"score": {"$meta": "textScore"}}),
+        r"\$meta": things.find({"$text": {"$search": "a"}}, sort={"score": {"$meta": "randVal"}}),
         r"\$near": things.find({"at": {"$near": [0, 0]}}),
         "is a view": database(shop).all.find(),
         "parallel arrays": things.find(sort={"a": 1, "b": 1}),

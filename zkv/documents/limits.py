@@ -40,6 +40,7 @@ DATE_FORMAT_CHARACTERS_MAX: Single = 2_000
 DATE_CHARACTERS_MAX: Single = 500
 SORT_FIELDS_MAX: Single = 32  # A sort order has at most this many fields. More fail with error 13103.
 TEXT_SEARCH_BYTES_MAX: Single = 64 * 1024  # The `$search` of `$text` has at most this size. More fails with error 2.
+SEARCH_CHARACTERS_MAX: Single = 256  # The text of `search` has at most this many characters. More fail with error 2.
 # An ICU collation compares or indexes strings of at most this many characters, counted in the normal form NFKD. A run
 # of n accents on one letter counts n * n / 2 more. A longer string fails with error 146.
 ICU_CHARACTERS_MAX: Single = 500_000

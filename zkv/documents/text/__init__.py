@@ -1,6 +1,6 @@
 """Text search with `$text`, compatible with MongoDB's text indexes of version 3.
 
 A term is the stem of a word, without case and diacritics. `words` makes terms with the stemmers of `languages`.
-`fields` finds the indexed strings of a document and scores their terms. `search` parses and tests `$text`, and `scores`
-provides `{$meta: "textScore"}`. Begin with `search`.
+`fields` finds the indexed strings of a document and scores their terms. `search` parses and tests `$text` and the
+text of a search box, as `clauses`. `scores` provides `{$meta: "textScore"}`. Begin with `search`.
 """

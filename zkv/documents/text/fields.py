@@ -1,13 +1,12 @@
 """Finds the strings of a document that a text index covers, and computes the score of each of their terms."""
 
-from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.text.languages import language_named
-from zkv.documents.text.words import terms
+from zkv.documents.text.words import Word, words
 from zkv.documents.values.order import is_string
 from zkv.documents.values.paths import as_document
 
@@ -23,6 +22,13 @@ class Text(NamedTuple):
     weight: int
 
 
+class Vocabulary(NamedTuple):
+    """The different `words` of a document, with its stop words, and the `scores` of the terms of the other words."""
+
+    scores: dict[str, float]
+    words: set[Word]
+
+
 class TextFields:
     """The fields, weights and language of one text index. It extracts the indexed strings from documents."""
 
@@ -35,21 +41,6 @@ class TextFields:
     def texts(self, document: Mapping[str, Any]) -> Iterator[Text]:
         """Yield the indexed strings. Raises DocumentError if the document names an unknown language."""
         return self._in_document(document, "", self.language)
-
-    def scores(self, document: Mapping[str, Any]) -> dict[str, float]:
-        """Return the score of each term in the document: the sum over its indexed strings, by their weights.
-
-        Each repetition within a string counts half as much as the one before.
-        """
-        found: dict[str, float] = {}
-        for content, language, weight in self.texts(document):
-            counts = Counter(terms(content, language))
-            total = counts.total()
-            for term, count in each(counts.items()):
-                is_whole = len(content) == len(term) and content.encode().lower() == term.encode()
-                score = weight * (2 - 0.5 ** (count - 1)) * (0.5 * count / total + 0.5)
-                found[term] = found.get(term, 0.0) + (score * _WHOLE_TEXT_FACTOR if is_whole else score)
-        return found
 
     def _in_document(self, document: Mapping[str, Any], prefix: str, language: str) -> Iterator[Text]:
         if self._override in document:
@@ -72,6 +63,27 @@ class TextFields:
     def _is_within(self, path: str) -> bool:
         """Whether the text index can cover fields below this path."""
         return self._has_all or any(one.startswith(f"{path}.") for one in each(self._weights))
+
+
+def vocabulary(texts: Iterable[Text]) -> Vocabulary:
+    """Find the words in the texts of a document. The score of a term is the sum over the texts, by their weights.
+
+    Each repetition within a text counts half as much as the one before.
+    """
+    scores: dict[str, float] = {}
+    found: set[Word] = set()
+    for content, language, weight in texts:
+        counts: dict[str, int] = {}
+        for word in words(content, language):
+            found.add(word)
+            if not word.is_stop_word:
+                counts[word.term] = counts.get(word.term, 0) + 1
+        total = sum(counts.values())
+        for term, count in each(counts.items()):
+            is_whole = len(content) == len(term) and content.encode().lower() == term.encode()
+            score = weight * (2 - 0.5 ** (count - 1)) * (0.5 * count / total + 0.5)
+            scores[term] = scores.get(term, 0.0) + (score * _WHOLE_TEXT_FACTOR if is_whole else score)
+    return Vocabulary(scores, found)
 
 
 def _language(name: object) -> str:

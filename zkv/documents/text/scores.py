@@ -1,14 +1,13 @@
 """Implements `{$meta: "textScore"}` by giving documents their score in a hidden field while it is needed."""
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.text.search import TextSearch, search_of, with_search
 from zkv.documents.values.metadata import Metadata, is_inclusion
 
-T = TypeVar("T")
 Spec = Mapping[str, Any]
 
 _SCORE: Final = Metadata("textScore", "text score")
@@ -20,13 +19,23 @@ def uses_score(spec: Any) -> bool:
     return _SCORE.is_used(spec)
 
 
-def scored_sort(sort: Spec, filter: Spec, compile_sort: Callable[[Spec], Callable[[Spec], T]]) -> Callable[[Spec], T]:
-    """Return the key function for a sort order that uses the text score of each document.
+def sorted_path(path: str, direction: Any) -> str:
+    """Return the path that a field of a sort orders by. That is SCORE_FIELD for the score."""
+    return SCORE_FIELD if direction == _SCORE.operator else path
+
+
+def by_score_field(sort: Spec) -> Spec:
+    """Rewrite a sort order so that it takes the score from SCORE_FIELD."""
+    return _SCORE.sort(sort)
+
+
+def adding_score(filter: Spec) -> Callable[[Spec, Spec], Spec]:
+    """Return a function that gives a document, as its caller sees it, the SCORE_FIELD of its stored form.
 
     `filter` is a result of `with_search`. Raises DocumentError if it has no `$text`.
     """
-    search, key = _required(search_of(filter)), compile_sort(_SCORE.sort(sort))
-    return lambda document: key({**document, SCORE_FIELD: search.score(document)})
+    search = _required(search_of(filter))
+    return lambda shown, stored: {**shown, SCORE_FIELD: search.score(stored)}
 
 
 def scored_projection(

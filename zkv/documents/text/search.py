@@ -1,18 +1,25 @@
-"""The operator `$text`: which documents it finds, and their scores."""
+"""The operator `$text`, and its variant for a search box: which documents they find, and their scores."""
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from math import fsum
 from typing import Any, Final, NamedTuple
 
 from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, tick
-from zkv.documents.text.fields import Text, TextFields
+from zkv.documents.text.clauses import Clause, typed_clauses
+from zkv.documents.text.fields import Text, TextFields, Vocabulary, vocabulary
 from zkv.documents.text.languages import language_named
 from zkv.documents.text.words import Sensitivity, comparable, terms
 from zkv.documents.values.order import is_string
 
+BY_SCORE: Final = {"score": {"$meta": "textScore"}}  # the sort that puts the best matches first
+
+_TYPED: Final = "$typed"  # marks the operand of `search_filter`
 _TYPES: Final = {"$search": str, "$language": str, "$caseSensitive": bool, "$diacriticSensitive": bool}
+_REMEMBERED_DOCUMENTS: Final = 128
+_REMEMBERED_CHARACTERS: Final = 16 * 1024  # of one document
 _TOKEN: Final = r'([ \t-\r]*)([-"]|[^-" \t-\r]+)'
 _CAN_HAVE_TEXT = frozenset(("$text", "$and", "$or"))
 
@@ -27,36 +34,36 @@ class _Parts(NamedTuple):
 class TextSearch(dict[str, Any]):
     """The parsed operand of `$text`. It can test documents once the planner has called `use` with the text index.
 
-    Every matching document has at least one of `terms` in the index. `adds_score` says that a pipeline needs the score,
-    so the documents must get the field `SCORE_FIELD`.
+    Every matching document has a word for one of the `clauses`, and for each required one. `adds_score` says that a
+    pipeline needs the score, so the documents must get the field `SCORE_FIELD`.
     """
 
-    def __init__(self, operand: object) -> None:
-        super().__init__(_checked(operand))
+    def __init__(self, operand: Mapping[str, Any]) -> None:
+        super().__init__(operand)
         self.adds_score = False
-        self.terms: list[str] = []
+        self.clauses: list[Clause] = []
+        self._scores: dict[tuple[Text, ...], float] = {}  # the filter, the sort and the projection each need a score
         self._fields: TextFields | None = None
         self._sensitivity = Sensitivity(self.get("$caseSensitive", False), self.get("$diacriticSensitive", False))
-        self._wanted, self._excluded = _parse(self["$search"])
 
     def use(self, fields: TextFields) -> None:
-        """Bind the search to the fields of a text index, and compute its terms, by default in the index's language."""
-        language = language_named(self.get("$language", "")) or fields.language
-        wanted, excluded = " ".join(self._wanted.words), " ".join(self._excluded.words)
-        self.terms = sorted(set(terms(wanted, language)))
-        self._wanted_terms = frozenset(terms(wanted, language, self._sensitivity))
-        self._excluded_terms = frozenset(terms(excluded, language, self._sensitivity))
-        self._fields = fields
+        """Bind the search to the fields of a text index, and find its clauses, by default in the index's language."""
+        self._fields, self._scores = fields, {}
+        self._read_text(language_named(self.get("$language", "")) or fields.language)
 
     def score(self, document: Mapping[str, Any]) -> float:
-        """Return how well the document matches; 0: it has none of the terms."""
-        scores = self._used().scores(document)
-        return sum((scores.get(term, 0.0) for term in each(self.terms)), 0.0)
+        """Return how well the document matches; 0: it lacks the words."""
+        return self._score_of_texts(tuple(self._used().texts(document)))
+
+    def selects_word_of(self, document: Mapping[str, Any]) -> bool:
+        """Return whether any clause selects a word of the document."""
+        found = vocabulary(self._used().texts(document))
+        return any(clause.score(found) for clause in each(self.clauses))
 
     def matches(self, document: Mapping[str, Any]) -> bool:
         """Return whether the document has one of the words, all phrases, and nothing that is excluded."""
-        texts, wanted = list(self._used().texts(document)), set(self.terms)
-        if all(wanted.isdisjoint(terms(text.content, text.language)) for text in texts):
+        texts = tuple(self._used().texts(document))
+        if not self._score_of_texts(texts):
             return False
         if any(self._sensitivity) and not self._has_term(texts, self._wanted_terms):
             return False
@@ -64,21 +71,68 @@ class TextSearch(dict[str, Any]):
             return False
         return all(self._found(texts, self._wanted.phrases)) and not any(self._found(texts, self._excluded.phrases))
 
+    def _read_text(self, language: str) -> None:
+        self._wanted, self._excluded = _parse(self["$search"])
+        wanted, excluded = " ".join(self._wanted.words), " ".join(self._excluded.words)
+        self.clauses = list(map(Clause, sorted(set(terms(wanted, language)))))
+        self._wanted_terms = frozenset(terms(wanted, language, self._sensitivity))
+        self._excluded_terms = frozenset(terms(excluded, language, self._sensitivity))
+
+    def _score_of_texts(self, texts: tuple[Text, ...]) -> float:
+        if (score := self._scores.get(texts)) is None:
+            score = self._total(vocabulary(texts))
+            if sum([len(text.content) + 1 for text in texts]) <= _REMEMBERED_CHARACTERS:
+                if len(self._scores) == _REMEMBERED_DOCUMENTS:
+                    del self._scores[next(iter(self._scores))]
+                self._scores[texts] = score
+        return score
+
+    def _total(self, found: Vocabulary) -> float:
+        return fsum([clause.score(found) for clause in each(self.clauses)])
+
     def _used(self) -> TextFields:
         if self._fields is None:
             raise not_allowed()
         return self._fields
 
-    def _has_term(self, texts: list[Text], some: frozenset[str]) -> bool:
+    def _has_term(self, texts: Sequence[Text], some: frozenset[str]) -> bool:
         found = (terms(text.content, text.language, self._sensitivity, all_words=True) for text in texts)
         return not all(map(some.isdisjoint, found))
 
-    def _found(self, texts: list[Text], phrases: list[str]) -> Iterator[bool]:
+    def _found(self, texts: Sequence[Text], phrases: list[str]) -> Iterator[bool]:
         """Yield for each phrase whether one of the texts contains it."""
         if phrases:
             known = [(comparable(text.content, text.language, self._sensitivity), text.language) for text in texts]
             for phrase in phrases:
                 yield any(comparable(phrase, language, self._sensitivity) in content for content, language in known)
+
+
+class _TypedSearch(TextSearch):
+    """The search for what a user has typed into a search box. It has no syntax, and requires all words."""
+
+    def matches(self, document: Mapping[str, Any]) -> bool:
+        """Return whether the document has all words."""
+        return self.score(document) > 0
+
+    def _read_text(self, language: str) -> None:
+        self.clauses = typed_clauses(self["$search"], language)
+
+    def _total(self, found: Vocabulary) -> float:
+        scores = [clause.score(found) for clause in self.clauses]
+        for clause, score in zip(self.clauses, scores, strict=True):
+            if not score and (clause.is_required or all(one.spelling != clause.prefix for one in each(found.words))):
+                return 0.0
+        return fsum(scores)
+
+
+def search_filter(text: object) -> dict[str, Any]:
+    """Return the filter for what a user has typed into a search box: see `typed_clauses`. Raises DocumentError."""
+    if not isinstance(text, str):
+        raise DocumentError(f"the text of a search must be a str, not {type(text).__name__}", Code.TypeMismatch)
+    if len(text) > limits.SEARCH_CHARACTERS_MAX:
+        what = f"the text of a search has {len(text)} characters"
+        raise DocumentError(f"{what}; shorten it to {limits.SEARCH_CHARACTERS_MAX}")
+    return {"$text": {"$search": text.encode(errors="replace").decode(), _TYPED: True}}  # `?` for a lone surrogate
 
 
 def not_allowed() -> DocumentError:
@@ -130,7 +184,13 @@ def _replaced(spec: Any) -> Any:
     if not isinstance(spec, Mapping):
         return spec
     inner = {name: _replaced(spec[name]) for name in ("$and", "$or") if name in spec}
-    return {**spec, **inner, **({"$text": TextSearch(spec["$text"])} if "$text" in spec else {})}
+    return {**spec, **inner, **({"$text": _parsed(spec["$text"])} if "$text" in spec else {})}
+
+
+def _parsed(operand: object) -> TextSearch:
+    if isinstance(operand, Mapping) and operand.keys() == {"$search", _TYPED}:
+        return _TypedSearch(search_filter(operand["$search"])["$text"])
+    return TextSearch(_checked(operand))
 
 
 def _checked(operand: object) -> Mapping[str, Any]:

@@ -44,6 +44,14 @@ class Sensitivity(NamedTuple):
 INSENSITIVE: Final = Sensitivity()
 
 
+class Word(NamedTuple):
+    """A word of a text. Its `spelling` is in lower case and without diacritics, like its `term`, but not stemmed."""
+
+    term: str
+    spelling: str
+    is_stop_word: bool
+
+
 def _lower_character(character: str) -> str:
     lower = next((one for one in (character.casefold(), character.lower()) if len(one) == 1), character)
     return character if "Cn" in (unicode.category(character), unicode.category(lower)) else lower
@@ -67,13 +75,16 @@ def terms(
 
     Stop words are skipped, except with `all_words`.
     """
+    return (one.term for one in words(text, language, sensitivity) if all_words or not one.is_stop_word)
+
+
+def words(text: str, language: str, sensitivity: Sensitivity = INSENSITIVE) -> Iterator[Word]:
+    """Yield all words of the text in their order."""
     for place, found in enumerate(_words(is_english=language == "english").finditer(text)):
         if not place % _TICK_WORDS:
             tick()
         word = found[0]
-        term, is_stop_word = (_cached_term if len(word) <= _CACHED_LENGTH else _term)(word, language, sensitivity)
-        if all_words or not is_stop_word:
-            yield term
+        yield (_cached_word if len(word) <= _CACHED_LENGTH else _word)(word, language, sensitivity)
 
 
 def comparable(text: str, language: str, sensitivity: Sensitivity) -> str:
@@ -92,15 +103,17 @@ def _words(*, is_english: bool) -> re.Pattern[str]:
     return re.compile(f"[^{_DELIMITERS}]+" if is_english else f"[^'{_DELIMITERS}]+")
 
 
-def _term(word: str, language: str, sensitivity: Sensitivity) -> tuple[str, bool]:
+def _word(word: str, language: str, sensitivity: Sensitivity) -> Word:
     if len(word) > _STEMMED_LENGTH:
-        return comparable(word, language, sensitivity), False
+        spelling = comparable(word, language, sensitivity)
+        return Word(spelling, spelling, False)
     lower = _lower(word, language)
     stem = stemmer(language)(word if sensitivity.case else lower)
-    return stem if sensitivity.diacritics else stem.translate(_BARE), lower in stop_words(language)
+    term = stem if sensitivity.diacritics else stem.translate(_BARE)
+    return Word(term, lower.translate(_BARE), lower in stop_words(language))
 
 
-_cached_term: Final = lru_cache(maxsize=20_000)(_term)
+_cached_word: Final = lru_cache(maxsize=20_000)(_word)
 
 
 def _lower(text: str, language: str) -> str:

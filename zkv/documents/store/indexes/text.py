@@ -12,7 +12,7 @@ from zkv.documents.meter import each
 from zkv.documents.store.indexes.kind import Definition, Kind, check_path, ordered_field, single_value
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Index
-from zkv.documents.text.fields import ALL_FIELDS, TextFields
+from zkv.documents.text.fields import ALL_FIELDS, TextFields, vocabulary
 from zkv.documents.text.languages import language_named
 from zkv.documents.values.order import is_string
 
@@ -81,7 +81,8 @@ def _values(index: Index, document: Document) -> Sequence[tuple[Any, ...]]:
     paths = [path for path, _ in index.fields]
     at = paths.index(TERM)
     others = [single_value(document, path, Code.CannotBuildIndexKeys) for path in paths if path != TERM]
-    return [(*others[:at], term, *others[at:]) for term in each(TextFields(index.options).scores(document))]
+    found = vocabulary(TextFields(index.options).texts(document))
+    return [(*others[:at], term, *others[at:]) for term in each(found.scores)]
 
 
 def _paths(index: Index) -> Iterable[str] | None:

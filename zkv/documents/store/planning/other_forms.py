@@ -36,7 +36,6 @@ from zkv.documents.store.planning.special_indexes import Spec
 from zkv.documents.store.sources.bson_prefilters import RawTest, or_matching_text, or_other_type, raw_test
 from zkv.documents.store.sources.nearest import NearReader
 from zkv.documents.store.sources.sources import KeyRange, Scan
-from zkv.documents.text.fields import TextFields
 from zkv.documents.text.search import search_of
 from zkv.documents.values import encode_key, order, sort_key
 
@@ -158,7 +157,7 @@ class Risks:
             texts = [one for path in index.options.get("weights", ()) for one in self._form.deviations(path)]
             self.searched += [*own[: own.index(TERM)], *tested_paths(index.partial_filter or {})]
             for one in texts:
-                if one.cause is not Cause.DEFAULT or self._is_searched_for(index, one):
+                if one.cause is not Cause.DEFAULT or self._is_searched_for(one):
                     self.searched.append(one.path)
                     self._add_guard_index(one)
         elif (near := with_near(self._spec)[1]) is not None:
@@ -169,13 +168,13 @@ class Risks:
                     self._add_guard_index(one)
         self._add_paths(paths)
 
-    def _is_searched_for(self, index: Index, default: Deviation) -> bool:
+    def _is_searched_for(self, default: Deviation) -> bool:
         """Whether the default has a term of the filter's `$text`."""
         search = search_of(self._spec)
         document: Any = list(default.values)
         for name in reversed(default.path.split(".")):
             document = {name: document}
-        return search is not None and not set(TextFields(index.options).scores(document)).isdisjoint(search.terms)
+        return search is not None and search.selects_word_of(document)
 
     def _add_field(self, index: Index | None, path: str, prefixes: list[bytes], *, descending: bool) -> None:
         """Add the risks of a field. `prefixes` has the values of the fields before it, if these are a few."""

@@ -42,11 +42,12 @@ def text_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collat
         raise no_text_index()
     search.use(TextFields(index.options))
     _require_prefix(index, spec)
-    wanted = {**(spec if collation is None else without_strings(spec)), TERM: {"$in": search.terms}}
+    terms = [one.term for one in search.clauses if one.prefix is None]
+    wanted = {**(spec if collation is None else without_strings(spec)), TERM: {"$in": terms}}
     found = use_index(index._replace(kind="", is_multikey=True), wanted, {})
     if found is None:
         raise DocumentError("the query does not imply the partialFilterExpression of the text index", _NO_PLAN)
-    if not is_required(spec) or not is_readable(index):
+    if not is_required(spec) or not is_readable(index) or (search.clauses and not terms):
         return Plan()
     return Plan(scans=(Scan(index, found.ranges),)) if found.ranges else Plan(ids=(), is_sorted=True)
 

@@ -24,6 +24,7 @@ from zkv.documents.store.reading.form_matches import FormMatches
 from zkv.documents.store.reading.page_tokens import PageEnd, PageTokens
 from zkv.documents.store.reading.query import Query
 from zkv.documents.store.reading.query_execution import Matches
+from zkv.documents.text.scores import by_score_field
 
 T = TypeVar("T")
 
@@ -88,7 +89,7 @@ def _require_fixed_order(query: Query) -> None:
     if query.skip or query.limit:
         what = "a page takes no skip or limit, because its size and its token replace them; leave them out"
         raise DocumentError(what, Code.InvalidOptions)
-    if "$natural" in query.sort or any(isinstance(one, Mapping) for one in query.sort.values()):
+    if "$natural" in query.sort or any(isinstance(one, Mapping) for one in by_score_field(query.sort).values()):
         order = "$natural or $meta"
     elif not query.sort and with_near(query.filter)[1] is not None:
         order = "the distance of $near"

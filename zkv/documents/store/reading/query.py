@@ -18,7 +18,7 @@ from zkv.documents.store.planning.hints import is_id_hint
 from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.planning.natural_order import NATURAL
 from zkv.documents.store.planning.page_starts import Position
-from zkv.documents.text.scores import scored_projection, scored_sort, uses_score
+from zkv.documents.text.scores import adding_score, by_score_field, scored_projection, sorted_path, uses_score
 from zkv.documents.values import encode_key
 
 SortKey = Callable[[Mapping[str, Any]], Any]
@@ -84,25 +84,38 @@ class Query(NamedTuple):
         if not self.sort:
             return None
         if TIES in self.sort:
-            return partial(_key_with_id, self._replace(sort=self.given_sort).compile_sort(), self.sort[TIES] == -1)
-        key = scored_sort(self.sort, self.filter, compile_sort) if uses_score(self.sort) else compile_sort(self.sort)
-        if self.form is not None:
-            key = partial(_key_in_form, self.form, frozenset(self.sort), key)
+            given = self._replace(sort=self.given_sort)
+            return partial(_key_with_id, given._sort_key() if given.sort else None, self.sort[TIES] == -1)
+        return partial(_key_with_id, self._sort_key(), False) if uses_score(self.sort) else self._sort_key()
+
+    def _sort_key(self) -> SortKey:
+        key = self._for_sort(self.sort, compile_sort)
         return key if self.collation is None and not is_ambient() else partial(run_in, self.collation, key)
 
     def position_of(self, document: Mapping[str, Any]) -> Position:
         """Return the position of a stored document in a sort that ends with TIES."""
         sort = self.given_sort
-        find_values = partial(run_in, self.collation, sort_values, sort)
-        if self.form is not None:
-            find_values = partial(_key_in_form, self.form, frozenset(sort), find_values)
-        return dict(zip(self.sort, [*find_values(document), document["_id"]], strict=True))
+        find_values = self._for_sort(sort, lambda plain: partial(run_in, self.collation, sort_values, plain))
+        values = dict(zip(by_score_field(sort), find_values(document), strict=True))
+        return {path: values[sorted_path(path, way)] for path, way in sort.items()} | {TIES: document["_id"]}
 
     def key_at(self, position: Position) -> Any:
         """Return the key that `compile_sort` gives to a document at this position."""
         sort = self.given_sort
-        key = run_in(self.collation, key_of_values, sort, [position[path] for path in sort])
+        values = {sorted_path(path, way): position[path] for path, way in sort.items()}
+        key = run_in(self.collation, key_of_values, by_score_field(sort), list(values.values()))
         return key, encode_key(position[TIES], descending=self.sort[TIES] == -1)
+
+    def _for_sort(self, sort: Mapping[str, Any], compile: Callable[[Mapping[str, Any]], SortKey]) -> SortKey:
+        """Compile a function of stored documents. It sees them in the caller's form, and with their score."""
+        form = self.form
+        if not uses_score(sort):
+            key = compile(sort)
+            return key if form is None else partial(_key_in_form, form, frozenset(sort), key)
+        with_score, key = adding_score(self.filter), compile(by_score_field(sort))
+        if form is None:
+            return lambda stored: key(with_score(stored, stored))
+        return lambda stored: key(with_score(_key_in_form(form, frozenset(sort), dict, stored), stored))
 
 
 def _key_with_id(key: SortKey | None, descending: bool, document: Mapping[str, Any]) -> Any:

@@ -23,10 +23,14 @@ def pattern_of(pattern: str, options: str) -> Regex[str]:
     return Regex(pattern, functools.reduce(operator.or_, (flag for letter, flag in _FLAGS if letter in options), 0))
 
 
+def options_of(regex: Regex[Any]) -> str:
+    """Return the letters of the flags that affect what a regular expression matches."""
+    return "".join(letter for letter, flag in _FLAGS if regex.flags & flag)
+
+
 def pattern_matches(regex: Regex[Any]) -> Predicate:
     """Return a predicate that holds for a string that matches `regex`, and for an equal regular expression."""
-    options = "".join(letter for letter, flag in _FLAGS if regex.flags & flag)
-    matches = compile_pattern(regex.pattern, options).searcher()
+    matches = compile_pattern(regex.pattern, options_of(regex)).searcher()
     key = sort_key(regex)
 
     def holds(value: object) -> bool:
@@ -37,6 +41,11 @@ def pattern_matches(regex: Regex[Any]) -> Predicate:
         return type(value) is Regex and sort_key(value) == key
 
     return holds
+
+
+def is_prefix(regex: Regex[Any]) -> bool:
+    """Return whether the expression matches exactly the strings that have its `literal_prefix`, as `^abc` does."""
+    return bool(literal_prefix(regex)) and _LITERALS.fullmatch(regex.pattern, 1) is not None
 
 
 def literal_prefix(regex: Regex[Any]) -> str:

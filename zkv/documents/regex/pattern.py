@@ -7,7 +7,7 @@ steps, the match is refused.
 
 import functools
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
@@ -55,6 +55,13 @@ class Pattern:
         if len(text) < self._length_max:
             return self._expression.search(text) is not None
         return self.searcher()(text)
+
+    def matching(self, texts: Collection[str]) -> list[object]:
+        """Return a true value for each text that `matches`. Many short texts cost no Python call each."""
+        if sum(map(len, texts)) + len(texts) < self._length_max:  # they take no more steps than one such text
+            tick()
+            return list(map(self._expression.search, texts))
+        return list(map(self.searcher(), texts))
 
     def searcher(self) -> Callable[[str], bool]:
         """Return a function like `matches` that keeps its automaton, for the many texts of one query.

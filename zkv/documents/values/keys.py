@@ -3,11 +3,12 @@
 import hashlib
 import math
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from fractions import Fraction
+from itertools import repeat
 from typing import Any, Final
 
 from bson import Binary, ObjectId
@@ -89,6 +90,13 @@ def decoded_key(encoded: bytes) -> object:
             if not content[8] or _number(order.decimal_key(number)[1]) == content:
                 return number
     return None
+
+
+def leading_texts(keys: Iterable[bytes], *, descending: bool = False) -> list[str]:
+    """Decode the string with which each key begins. A shortened string gives another text."""
+    if descending:
+        keys = map(bytes.translate, keys, repeat(_FLIPPED))
+    return [key[1 : key.find(b"\0\0")].replace(b"\0\xff", b"\0").decode("utf-8", "replace") for key in keys]
 
 
 def _after_value(key: bytes, at: int) -> int:

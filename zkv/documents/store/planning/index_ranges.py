@@ -16,6 +16,7 @@ from zkv.documents.query.sort import TIES
 from zkv.documents.store.indexes.entries import HASH_BYTES, KEPT_BYTES
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import NOT_NULL, Index
+from zkv.documents.store.planning.entry_patterns import is_decided, pattern_tests
 from zkv.documents.store.sources.entry_prefilters import EntryTest, FieldTest
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.values import encode_key, sort_key
@@ -49,7 +50,7 @@ class IndexUse(NamedTuple):
     - `is_exact`: each entry in the ranges belongs to a match.
     - `merge`: the same entries, as scans that can be merged into the order of the query.
     - `is_wide`: only a range on the first field limits the entries, and it may hold most of them.
-    - `test`: a test of the entries for the conditions on later fields.
+    - `test`: a test of the entries for the conditions on later fields, and for regular expressions.
     """
 
     by: Index
@@ -87,6 +88,9 @@ def use_index(
     if test is not None and not test.has_long:
         used += [index.fields[one.place][0] for one in test.fields]
     is_exact = has_whole_ends and _is_exact(index, spec, used)
+    if patterns := pattern_tests(index, spec, ranges, bounded):
+        test = test or EntryTest(tuple([one for _, one in index.fields]), (), index.is_multikey)
+        test = test._replace(patterns=patterns, is_decisive=is_exact)
     wide = not points and last is not None and is_wide(last)
     use = IndexUse(index, key_ranges, len(points), last is not None, 0, is_exact, None, wide, test)
     if not sort or not _has_sort_keys(index, sort, bounded):
@@ -313,12 +317,14 @@ def _excludes_missing(found: Sequence[Interval] | None) -> bool:
 
 
 def _is_exact(index: Index, spec: Mapping[str, Any], used: Sequence[str]) -> bool:
-    """Whether the filter has only conditions that the intervals of the `used` fields express completely.
+    """Whether the filter has only conditions that the intervals and patterns of the `used` fields express completely.
 
     An array can satisfy several conditions by several elements, which have entries of their own.
     """
     for path, condition in conjuncts(spec):
-        if path not in used or not (_is_comparison(condition) or _is_exact_otherwise(index, path, condition)):
+        if path not in used or not (
+            _is_comparison(condition) or _is_exact_otherwise(index, path, condition) or is_decided(index, condition)
+        ):
             return False
     paths = [path for path, _ in _single_conditions(spec)] if index.is_multikey else []
     return all(paths.count(path) < 2 for place, (path, _) in enumerate(index.fields) if index.has_array(place))

@@ -5,7 +5,7 @@ Each page is confirmed by its bucket's index row, which is read with the page or
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from itertools import compress, filterfalse, takewhile
+from itertools import filterfalse, takewhile
 from operator import getitem, itemgetter
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -346,9 +346,9 @@ class IndexSource:
             return []
         found, values, versions = _split_entries(page.rows, len(self._prefix) + len(index.prefix), index)
         if test is not None:
-            passes = list(map(test.passes, values, found))
-            found, values = list(compress(found, passes)), list(compress(values, passes))
-            versions = list(compress(versions, passes))
+            places = test.passing(values, found)
+            found, values = [found[at] for at in places], [values[at] for at in places]
+            versions = [versions[at] for at in places]
         if scan.replaced is not None:
             values = [scan.replaced[1] + one.removeprefix(scan.replaced[0]) for one in values]
         ids = list(filterfalse(self._seen.__contains__, dict.fromkeys(found)))

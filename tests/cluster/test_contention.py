@@ -45,6 +45,28 @@ def test_tasks_that_buy_from_one_row_need_few_attempts(zkv_cluster: Cluster) -> 
     assert len(attempts) <= 3 * 32
 
 
+def test_forty_threads_of_several_clients_take_their_numbers_from_one_document(zkv_cluster: Cluster) -> None:
+    def open_ticket(app: zkv.App) -> int:
+        def insert(txn: zkv.Transaction) -> int:
+            counters = app.collection("counters", per_tenant=True).within(txn)
+            number: int = counters.find_one_and_update({"_id": "tickets"}, {"$inc": {"next": 1}})["next"]
+            app.collection("tickets", per_tenant=True).within(txn).insert_one({"number": number})
+            attempts.append(number)
+            return number
+
+        with app.tenant("acme"):
+            return app.transact(insert, timeout_s=60)
+
+    attempts: list[int] = []
+    with zkv_cluster.client() as one, zkv_cluster.client() as other, ThreadPoolExecutor(40) as pool:
+        apps = [one.app("desk"), other.app("desk")]
+        apps[0].tenants.create("acme")
+        with apps[0].tenant("acme"):
+            apps[0].collection("counters", per_tenant=True).insert_one({"_id": "tickets", "next": 0})
+        assert sorted(pool.map(open_ticket, apps * 20)) == [*range(40)]
+    assert len(attempts) <= 4 * 40
+
+
 def test_row_of_a_conflict_is_reserved_at_the_first_attempt_of_the_same_function(
     zkv_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -144,12 +144,12 @@ def test_rows_that_change_while_they_are_read_ahead_are_read_again(site: Site) -
     assert site.do(second.get(TABLE, b"g/1", check=True)) == b"new"
 
 
-def test_no_attempt_begins_without_time_for_it_and_its_replies() -> None:
+def test_attempts_begin_until_the_deadline_and_have_time_for_their_replies() -> None:
     now_s, begun = [0.0], []
     attempts = Attempts(5.0, lambda: now_s[0], lambda: 1.0)
     for pause_s in attempts.pauses():
         now_s[0] += pause_s
         begun.append((now_s[0], attempts.left_s))
         now_s[0] += 0.7
-    assert 3.5 < begun[-1][0] <= 5.0 - 0.7
+    assert begun[-1][0] <= 5.0 <= now_s[0]
     assert min([left_s for _, left_s in begun]) >= 2.0

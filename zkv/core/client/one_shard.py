@@ -45,7 +45,9 @@ def shard_of_commit(items: Sequence[tuple[str, AtomicOperation]], routes: Routes
 
 
 def wanted_of(request: ReserveCall, routes: Routes) -> Wanted | None:
-    """Return what a call for a reservation asks of its only shard."""
+    """Return what a call for a reservation asks of its only shard. Only the router can extend a reservation."""
+    if request.holding.keep_ms:
+        return None
     rows = [*request.read, *request.written, *request.unreserved]
     named: list[Any] = [*rows, *request.ranges]
     table, ranges = _only_table(named, routes), [(start, end) for _, start, end in request.ranges]

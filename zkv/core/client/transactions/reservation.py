@@ -3,6 +3,7 @@
 A reservation is only a hint. No step here raises an error if a leader gives none.
 """
 
+import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
@@ -19,6 +20,7 @@ Rows = dict[RowKey, tuple[bytes | None, int]]  # value and version; None and 0: 
 
 _WAIT_S_MAX: Final = limits.DEADLINE_MS_MAX / 1_000  # the router applies RESERVATION_WAIT_MS
 _ROWS_S: Final = 0.1  # the rows of a reply replace reads for this long; later, the reservation may have ended
+_WAITED_SHARE: Final = 0.9  # of a call's budget; the leader's clock can be faster than the client's
 
 
 class ReserveCall(Request[Rows]):
@@ -26,9 +28,10 @@ class ReserveCall(Request[Rows]):
 
     The result has the rows of some of the `read` keys. If a leader refuses, `holding.is_held` becomes False. With
     `replies`, the call asks for stamps and adds them there, and the result can also have the `unreserved` rows.
+    The router sets `budget_ms`, the part of `wait_ms` for which leaders let one request wait.
     """
 
-    __slots__ = ("holding", "ranges", "read", "replies", "unreserved", "wait_ms", "written")
+    __slots__ = ("budget_ms", "holding", "ranges", "read", "replies", "unreserved", "wait_ms", "written")
 
     def __init__(
         self, holding: Holding, read: list[RowKey], written: list[RowKey], ranges: list[KeyRange], wait_ms: int
@@ -39,8 +42,15 @@ class ReserveCall(Request[Rows]):
         self.written = written
         self.ranges = ranges
         self.wait_ms = wait_ms
+        self.budget_ms = 0
         self.replies: Replies | None = None
         self.unreserved: Sequence[RowKey] = ()
+
+    def again(self) -> "ReserveCall":
+        """Return a new call for the same keys."""
+        call = ReserveCall(self.holding, self.read, self.written, self.ranges, self.wait_ms)
+        call.replies, call.unreserved = self.replies, self.unreserved
+        return call
 
 
 class ReleaseCall(Request[None]):
@@ -69,11 +79,15 @@ class Reservation(Holding):
     Set it on the CommitRequest, and always end the attempt with `release`. `age_s` is the time since the first attempt
     began. `wait_s` limits how long one step waits for other transactions. Give a `clock` if the attempt can use `rows`
     long after it has reserved them, or needs `held_s`.
+
+    A leader lets one request wait for only RESERVATION_WAIT_MS. Until the `clock` shows `deadline_s`, a step then asks
+    again, and keeps its place in the line by its age. No step waits beyond that deadline.
     """
 
     def __init__(self, age_s: float, wait_s: float = _WAIT_S_MAX, clock: Callable[[], float] = lambda: 0.0) -> None:
         super().__init__(int(age_s * 1_000))
         self.keys_max = limits.RESERVED_KEYS_MAX  # a holder that renews has the time for more
+        self.deadline_s: float | None = None
         self._clock = clock
         self._rows: Rows = {}
         self._rows_until_s = 0.0
@@ -174,14 +188,24 @@ class Reservation(Holding):
     def _send(self, call: ReserveCall) -> Steps[Rows]:
         if len(self._keys) > self.keys_max or len(self._ranges) > limits.RESERVATIONS_PER_SHARD_MAX:
             self.is_held = False
-        try:
-            rows: Rows = (yield call) if self.is_held else {}
-        except ZkvError:
-            self.is_held = False
+        if not self.is_held:
             return {}
-        if self._given_s is None and self.is_held:
-            self._given_s = self._clock()
-        return rows
+        while True:
+            asked_s, deadline_s = self._clock(), self.deadline_s
+            if deadline_s is not None:
+                call.wait_ms = min(max(math.ceil((deadline_s - asked_s) * 1_000), 0), self._wait_ms)
+            try:
+                rows: Rows = yield call
+            except ZkvError:
+                self.is_held, rows = False, {}
+            now_s = self._clock()
+            if self.is_held:
+                self._given_s = now_s if self._given_s is None else self._given_s
+                return rows
+            has_waited = 0 < call.budget_ms * _WAITED_SHARE <= (now_s - asked_s) * 1_000
+            if deadline_s is None or now_s >= deadline_s or not has_waited:
+                return rows
+            self.is_held, call = True, call.again()
 
     def _has_range(self, table: str, start: bytes, end: bytes) -> bool:
         """Whether the reserved ranges together cover this one. A scan leaves one range for each page."""

@@ -1,10 +1,14 @@
 """Sends the requests for reservations to the leaders (rule 74).
 
 No request is repeated. After a rejection or without a reply, the attempt goes on without a reservation.
+
+A leader ends a reservation RESERVATION_MS after the last request of its holder. So for a slow attempt, the router sends
+requests without keys. A client that is paused or killed sends none.
 """
 
 from typing import Final, NamedTuple
 
+from zkv import limits
 from zkv.core.client.attempts import NEVER
 from zkv.core.client.endpoints import RequestTarget
 from zkv.core.client.request import Holding
@@ -14,7 +18,7 @@ from zkv.core.client.transactions.reservation import ReleaseCall, RenewCall, Res
 from zkv.core.client.transactions.reservation_groups import HolderAges, SentReserve, Wanted
 from zkv.core.shard.commands import GROUP_BYTES, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shard.grants.reservations import AgeClock, EndReservation, RenewReservation, Reserved
+from zkv.core.shard.grants.reservations import AgeClock, EndReservation, RenewReservation, Reserve, Reserved
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import partition_key
@@ -22,6 +26,7 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import ShardId
 
 _FIRST_ID: Final = 3 << 61  # above the ids of attempts and snapshots, with which these share the frames
+_EXTEND_MS: Final = limits.RESERVATION_MS // 4  # between two extensions of a slow attempt's reservation
 
 
 class _Call:
@@ -52,6 +57,8 @@ class ReservationCalls:
         self.next_ms = NEVER
         self._sent: dict[int, _Sent] = {}
         self._last_id = _FIRST_ID
+        self._kept: dict[Holding, int] = {}  # until when each is extended
+        self._extend_at_ms = NEVER
 
     def reserve(self, request: ReserveCall, now_ms: int) -> None:
         """Send a call's keys and ranges to the leaders of all their shards at once, to be reserved.
@@ -93,13 +100,9 @@ class ReservationCalls:
 
     def renew(self, request: RenewCall, now_ms: int) -> None:
         """Renew the reservation in each shard that has it."""
-        holding, shard_map = request.holding, self._map_cache.map
-        for shard in holding.shards:
-            info = None if shard_map is None else shard_map.shards.get(shard)
-            target = None if info is None else self._target(info, now_ms)
-            if info is not None and target is not None:
-                renewal = RenewReservation(0, shard, info.range_version, 0, holding.holder)
-                self._outbox.add_group(target, renewal, GROUP_BYTES)
+        for info, target in self._leaders(request.holding, now_ms):
+            renewal = RenewReservation(0, info.shard, info.range_version, 0, request.holding.holder)
+            self._outbox.add_group(target, renewal, GROUP_BYTES)
         self._results.complete(request.token, None)
 
     def announce(self, holding: Holding, shard: ShardId, client: bytes, first: int, now_ms: int) -> None:
@@ -127,6 +130,8 @@ class ReservationCalls:
             return reply.id > _FIRST_ID
         if isinstance(reply, Reserved) and reply.is_held:
             sent.call.rows.update(sent.wanted.take_rows(reply))
+            if sent.call.unanswered == 1:
+                self._keep(sent.call.request.holding, now_ms)
             self._answered(reply.id)
             return True
         if isinstance(reply, Rejected) and reply.descriptor is not None:
@@ -135,9 +140,11 @@ class ReservationCalls:
         return True
 
     def tick(self, now_ms: int) -> None:
-        """Give up the reservations whose replies are overdue, and end their calls."""
+        """Give up the reservations whose replies are overdue, and extend those of slow attempts."""
+        if now_ms >= self._extend_at_ms:
+            self._extend(now_ms)
         self._give_up([number for number, sent in self._sent.items() if sent.call.end_ms <= now_ms])
-        self.next_ms = min([sent.call.end_ms for sent in self._sent.values()], default=NEVER)
+        self.next_ms = min([sent.call.end_ms for sent in self._sent.values()] + [self._extend_at_ms])
 
     def connection_lost(self, address: str) -> None:
         """Give up the reservations whose requests await a reply from this address."""
@@ -147,6 +154,22 @@ class ReservationCalls:
         """Give up the reservations whose requests await a reply from a leader that the map shows as replaced."""
         sent = self._sent.items()
         self._give_up([number for number, one in sent if has_leader_moved(one.wanted.info, one.target, shard_map)])
+
+    def _keep(self, holding: Holding, now_ms: int) -> None:
+        if holding.keep_ms and holding.is_held:
+            self._kept[holding], holding.keep_ms = now_ms + holding.keep_ms - limits.RESERVATION_MS, 0
+            self._extend_at_ms = min(self._extend_at_ms, now_ms + _EXTEND_MS)
+            self.next_ms = min(self.next_ms, self._extend_at_ms)
+
+    def _extend(self, now_ms: int) -> None:
+        """Extend each kept reservation. Unlike a renewal, this lets other writes wait for only their usual time."""
+        for holding in self._kept:
+            for info, target in self._leaders(holding, now_ms):
+                self._last_id += 1
+                head = (self._last_id, info.shard, info.range_version, _EXTEND_MS, holding.holder, holding.began_ms)
+                self._outbox.add_group(target, Reserve(*head, (), (), ()), GROUP_BYTES)
+        self._kept = {one: until_ms for one, until_ms in self._kept.items() if one.shards and now_ms < until_ms}
+        self._extend_at_ms = now_ms + _EXTEND_MS if self._kept else NEVER
 
     def _send(self, call: _Call, wanted: Wanted, budget_ms: int, now_ms: int) -> None:
         holding, info = call.request.holding, wanted.info
@@ -162,6 +185,16 @@ class ReservationCalls:
             self._sent[group.id] = _Sent(call, wanted, target)
             self._last_id = group.id
             call.unanswered += 1
+
+    def _leaders(self, holding: Holding, now_ms: int) -> list[tuple[ShardDescriptor, RequestTarget]]:
+        """Return the reachable shards that may have the reservation."""
+        shard_map, found = self._map_cache.map, []
+        for shard in holding.shards.copy():  # the caller's thread can release it meanwhile
+            info = None if shard_map is None else shard_map.shards.get(shard)
+            target = None if info is None else self._target(info, now_ms)
+            if info is not None and target is not None:
+                found.append((info, target))
+        return found
 
     def _target(self, info: ShardDescriptor, now_ms: int) -> RequestTarget | None:
         """Return where to send a reservation, or None if no node is reachable."""
@@ -180,7 +213,7 @@ class ReservationCalls:
         if not call.unanswered:
             self._results.complete(call.request.token, call.rows)
         if not self._sent:
-            self.next_ms = NEVER
+            self.next_ms = self._extend_at_ms
 
 
 def _by_shard(request: ReserveCall, shard_map: ShardMap) -> list[Wanted]:

@@ -40,8 +40,8 @@ class HolderAges:
         if not holding.holder:
             holding.holder = self._rng.randrange(1, 2**62)
             holding.began_ms = max(self._offset_ms + now_ms - holding.age_ms, 0)
-            holding.is_patient = holding.age_ms < most_ms
-        budget_ms = max(min(request.wait_ms, most_ms, request.deadline_ms - now_ms), 0)
+            holding.is_patient = holding.stays_in_line or holding.age_ms < most_ms
+        budget_ms = request.budget_ms = max(min(request.wait_ms, most_ms, request.deadline_ms - now_ms), 0)
         return budget_ms, min(now_ms + budget_ms + ATTEMPT_MS, request.deadline_ms)
 
     def comparison(self, number: int, info: ShardDescriptor, now_ms: int) -> CompareAgeClock | None:

@@ -1,6 +1,6 @@
 """Sends the requests for reservations to the leaders (rule 74).
 
-No request is repeated. After a rejection or without a reply, the attempt goes on without a reservation.
+The router repeats no request. After a rejection or without a reply, the attempt goes on without a reservation.
 
 A leader ends a reservation RESERVATION_MS after the last request of its holder. So for a slow attempt, the router sends
 requests without keys. A client that is paused or killed sends none.

@@ -105,6 +105,7 @@ if TYPE_CHECKING:
     from zkv.core.client.transactions.snapshot_requests import SnapshotEntry
     from zkv.core.client.transactions.transaction import Appended
     from zkv.core.shardmap.messages import MapSnapshot
+    from zkv.documents.bulk_writes import BulkWriteError, BulkWriteResult
     from zkv.documents.errors import DocumentError, InvalidPageToken, InvalidWatchToken, UnsupportedArgument
     from zkv.documents.methods import DeleteResult, InsertManyResult, InsertOneResult, UpdateResult
     from zkv.documents.store.change_streams.collection_watch import DocumentChange
@@ -151,6 +152,8 @@ __all__ = [
     "AsyncValueReader",
     "AsyncValueWriter",
     "AsyncWatcher",
+    "BulkWriteError",
+    "BulkWriteResult",
     "CacheStatistics",
     "Change",
     "ChangeIterator",
@@ -311,6 +314,7 @@ _NAMES: Final = {
     "zkv.core.client.transactions.snapshot_requests": ("SnapshotEntry",),
     "zkv.core.client.transactions.transaction": ("Appended",),
     "zkv.core.shardmap.messages": ("MapSnapshot",),
+    "zkv.documents.bulk_writes": ("BulkWriteError", "BulkWriteResult"),
     "zkv.documents.errors": ("DocumentError", "InvalidPageToken", "InvalidWatchToken", "UnsupportedArgument"),
     "zkv.documents.methods": ("DeleteResult", "InsertManyResult", "InsertOneResult", "UpdateResult"),
     "zkv.documents.store.change_streams.collection_watch": ("DocumentChange",),

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
+from pymongo import DeleteOne
 
 import zkv
 from zkv.testing import Cluster, run_jobs
@@ -44,6 +45,7 @@ WRITES: dict[str, tuple] = {
     **dict.fromkeys(["ask", "receipt"], (zkv.requests.put("new", "1"),)),
     "insert_one": ({},),
     "insert_many": ([{}],),
+    "bulk_write": ([DeleteOne(ONE)],),
     "replace_one": (ONE, {"room": 2}),
     "Collection.aggregate": ([{"$out": "copy"}],),
     "drop_index": ("room_1",),

@@ -193,6 +193,7 @@ class AsyncCollection(CollectionAttributes[AsyncAsk]):
     replace_one = _write(CollectionMethods.replace_one)
     delete_one = _write(CollectionMethods.delete_one)
     delete_many = _write(CollectionMethods.delete_many)
+    bulk_write = _write(CollectionMethods.bulk_write)
     find_one_and_update = _write(CollectionMethods.find_one_and_update)
     find_one_and_delete = _write(CollectionMethods.find_one_and_delete)
     count_documents = _awaited(CollectionMethods.count_documents)

@@ -454,6 +454,7 @@ class Collection(CollectionAttributes[Ask]):
     replace_one = _blocking(CollectionMethods.replace_one)
     delete_one = _blocking(CollectionMethods.delete_one)
     delete_many = _blocking(CollectionMethods.delete_many)
+    bulk_write = _blocking(CollectionMethods.bulk_write)
     find_one_and_update = _blocking(CollectionMethods.find_one_and_update)
     find_one_and_delete = _blocking(CollectionMethods.find_one_and_delete)
     count_documents = _blocking(CollectionMethods.count_documents)

@@ -60,6 +60,7 @@ class AsyncTypedCollection(TypedAttributes[AsyncAsk, M]):
     replace_one = _write(ModelMethods[M].replace_one)
     delete_one = _write(ModelMethods[M].delete_one)
     delete_many = _write(ModelMethods[M].delete_many)
+    bulk_write = _write(ModelMethods[M].bulk_write)
     find_one_and_update = _write(ModelMethods[M].find_one_and_update)
     find_one_and_delete = _write(ModelMethods[M].find_one_and_delete)
     count_documents = _awaited(ModelMethods[M].count_documents)

@@ -47,6 +47,7 @@ class TypedCollection(TypedAttributes[Ask, M]):
     replace_one = _blocking(ModelMethods[M].replace_one)
     delete_one = _blocking(ModelMethods[M].delete_one)
     delete_many = _blocking(ModelMethods[M].delete_many)
+    bulk_write = _blocking(ModelMethods[M].bulk_write)
     find_one_and_update = _blocking(ModelMethods[M].find_one_and_update)
     find_one_and_delete = _blocking(ModelMethods[M].find_one_and_delete)
     count_documents = _blocking(ModelMethods[M].count_documents)

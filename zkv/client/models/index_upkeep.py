@@ -1,7 +1,7 @@
 """Creates the declared indexes of a typed collection when its methods need them, and guards writes without them."""
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cached_property, partial
 from typing import Any, Final, TypeVar
@@ -14,6 +14,7 @@ from zkv.client.models.readings import escapes
 from zkv.client.models.records import ModelRecords
 from zkv.core.client.steps import Steps
 from zkv.core.formats import tenants
+from zkv.documents.bulk_writes import Outcome, Statement
 from zkv.documents.errors import Code, DocumentError, WriteConflict
 from zkv.documents.store.catalogue.known_declarations import Declared, Status
 from zkv.documents.store.document_store import DocumentStore
@@ -39,6 +40,20 @@ def _before_write() -> Iterator[None]:
         yield
     except ZkvError as error:
         raise error.with_effect("none") from error.__cause__
+
+
+def _lacks_index(error: DocumentError) -> bool:
+    return _LACKS_INDEX in error.what and error.effect == "none"
+
+
+def _with_repetitions(statements: Sequence[Statement], outcome: Outcome, *, ordered: bool) -> Outcome:
+    """Leave the statements that have met a dropped index to be repeated, and those that an ordered one has stopped."""
+    if not (places := {place for place, error in outcome.errors.items() if _lacks_index(error)}):
+        return outcome
+    left = [one._replace(is_alone=True) for one in statements if one.place in places]
+    if ordered:
+        left += [one for one in statements if one.place > max(places)]
+    return outcome._replace(errors={at: one for at, one in outcome.errors.items() if at not in places}, left=left)
 
 
 class IndexUpkeep:
@@ -111,12 +126,44 @@ class IndexUpkeep:
                     is_prepared = (yield from self._prepare_inside(creates=True)) or self._indexes.is_empty
             return (yield from write(self._store) if is_prepared else self._prepare_and_write(write, inserted))
         except DocumentError as error:
-            if _LACKS_INDEX not in error.what or error.effect != "none":
+            if not _lacks_index(error):
                 raise
         self._client_store.forget(self._namespace)
         if self._is_in_transaction:
             raise WriteConflict(f"WriteConflict: {_LACKS_INDEX}")
         return (yield from self._prepare_and_write(write, inserted))
+
+    def write_several(
+        self,
+        statements: Sequence[Statement],
+        send: Callable[[DocumentStore, Sequence[Statement]], Steps[Outcome]],
+        *,
+        ordered: bool,
+    ) -> Steps[Outcome]:
+        """Do what `write` does for the inserts or updates of a bulk write.
+
+        `write` can repeat a refused statement. So a statement runs alone if it creates the collection, is a repair, or
+        has met a dropped index.
+        """
+        refusals: list[DocumentError] = []
+
+        def write(store: DocumentStore) -> Steps[Outcome]:
+            if len(statements) > 1 and store is self._store and self._repair is None:
+                return _with_repetitions(statements, (yield from send(store, statements)), ordered=ordered)
+            outcome = yield from send(store, statements[:1])
+            refusals[:] = outcome.errors.values()
+            if refusals:
+                raise refusals[0]
+            return outcome._replace(left=statements[1:])
+
+        try:
+            return (yield from self.write(write, len(statements) if statements[0].command == "insert" else 0))
+        except DocumentError as error:
+            if error not in refusals:
+                raise
+            return Outcome(errors={statements[0].place: error}, left=statements[1:])
+        finally:
+            self._repair = None
 
     @property
     def _escapes(self) -> Escapes | None:

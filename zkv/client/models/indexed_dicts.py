@@ -1,12 +1,13 @@
 """The methods of a tenant's collection of dicts that declares indexes."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
 from zkv.client.documents.blocking import Scope
 from zkv.client.models.index_upkeep import IndexUpkeep
 from zkv.client.models.indexes import DeclaredIndexes
 from zkv.core.client.steps import Steps
+from zkv.documents.bulk_writes import Outcome, Statement
 from zkv.documents.methods import CollectionMethods
 from zkv.documents.store.catalogue.forms import TextSearch
 from zkv.documents.store.document_store import DocumentStore
@@ -19,8 +20,7 @@ T = TypeVar("T")
 def _write(method: Callable[..., Steps[T]]) -> Callable[..., Steps[T]]:
     def write(self: "IndexedMethods", /, *args: Any, **options: Any) -> Steps[T]:
         def write_to(store: DocumentStore) -> "Steps[T]":
-            checked = store.checking(self._check, None, self._upkeep.counting_nulls)
-            return method(CollectionMethods(checked, self._namespace, self._types), *args, **options)
+            return method(self._checked(store), *args, **options)
 
         return self._upkeep.write(write_to, len(args[0]) if method is CollectionMethods.insert_many else 0)
 
@@ -43,7 +43,7 @@ class IndexedMethods(CollectionMethods):
         self._upkeep = IndexUpkeep(scope, self._store, namespace, indexes, None)
 
     update = _write(CollectionMethods.update)
-    replace_one = _write(CollectionMethods.replace_one)
+    replace = _write(CollectionMethods.replace)
     find_one_and_update = _write(CollectionMethods.find_one_and_update)
     find_one_and_delete = _read(CollectionMethods.find_one_and_delete)
     delete = _read(CollectionMethods.delete)
@@ -57,6 +57,21 @@ class IndexedMethods(CollectionMethods):
     def insert_many(self, documents: Any, *, ordered: bool = True) -> Steps[Any]:
         """Insert the documents. The write can run twice, so this takes them out of an iterator first."""
         return self._insert_many(list(documents), ordered=ordered)
+
+    def send(self, statements: Sequence[Statement], *, ordered: bool) -> Steps[Outcome]:
+        """Run statements of a bulk write as one command."""
+        if statements[0].command == "delete":
+            yield from self._upkeep.before_read(any("hint" in one.body for one in statements))
+            return (yield from super().send(statements, ordered=ordered))
+        return (
+            yield from self._upkeep.write_several(
+                statements, lambda store, some: self._checked(store).send(some, ordered=ordered), ordered=ordered
+            )
+        )
+
+    def _checked(self, store: DocumentStore) -> CollectionMethods:
+        checked = store.checking(self._check, None, self._upkeep.counting_nulls)
+        return CollectionMethods(checked, self._namespace, self._types)
 
     def _check(self, collection: Collection, before: Document | None, after: Document) -> list[TextSearch]:
         self._upkeep.check(collection, before, after)

@@ -23,6 +23,7 @@ from zkv.client.models.records import ModelRecords
 from zkv.client.models.text_duplicates import TextDuplicates
 from zkv.client.models.values import Times
 from zkv.core.client.steps import Steps
+from zkv.documents.bulk_writes import BulkRequest, BulkWriteResult, Outcome, Statement, Write, outcome_of, run_bulk
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.methods import (
@@ -188,18 +189,7 @@ class ModelMethods(Generic[M]):
         `upsert`: insert one if none matches. DocumentError 121: the write could lose or misplace such a field.
         """
         query, stored = self._filter(filter, collation), self._mapping.document(replacement)
-        if not upsert or "_id" in (*stored, *equalities(query)) or not self._mapping.has_own_ids:
-            return (yield from self._replace(query, stored, collation, upsert=upsert))
-        # The store generates only ObjectIds, and a document that exists cannot take a new id.
-        while not (result := (yield from self._replace(query, stored, collation, upsert=False))).matched_count:
-            with self._mapping.refusing("a generated id does not fit", "set the id"):
-                new = {"_id": self._mapping.new_id(), **stored}
-            try:
-                return (yield from self._replace(query, new, collation, upsert=True))
-            except DocumentError as error:
-                if error.code != Code.ImmutableField:  # else another caller has inserted a match
-                    raise
-        return result
+        return (yield from self._replace(Write("replace", query, stored, {"collation": collation}, upsert=upsert)))
 
     def update_one(
         self,
@@ -266,6 +256,14 @@ class ModelMethods(Generic[M]):
         plain = yield from self._plain()
         return (yield from plain.delete_many(self._filter(filter, collation), collation=collation))
 
+    def bulk_write(self, requests: Iterable[BulkRequest], *, ordered: bool = True) -> Steps[BulkWriteResult]:
+        """Run requests as `Collection.bulk_write` does, with models and by the rules of the single calls.
+
+        If one of them raises CodecError, none has run.
+        """
+        prepare = partial(self._statement_of, CollectionMethods(self._store, self._namespace, _AS_SENT))
+        return run_bulk(requests, prepare, partial(self._send, ordered=ordered), ordered=ordered)
+
     def find(
         self, filter: Spec | None, sort: SortSpec | None, hint: str | Spec | None, **options: Any
     ) -> Steps[Cursor]:
@@ -328,13 +326,64 @@ class ModelMethods(Generic[M]):
             raise InvalidRequest(what, advice="use `delete_many({})` for this kind, or `raw.drop()` for all")
         return CollectionMethods(self._store, self._namespace).drop()
 
-    def _replace(
-        self, query: Document, stored: Document, collation: CollationSpec, *, upsert: bool
-    ) -> Steps[UpdateResult]:
-        result = yield from self._write(
-            lambda plain: plain.replace_one(query, stored, upsert=upsert, collation=collation)
-        )
-        return self._with_id(result)
+    def _replace(self, write: Write) -> Steps[UpdateResult]:
+        if not self._needs_new_id(write):
+            return self._with_id((yield from self._write(lambda plain: plain.replace(write))))
+        while not (result := (yield from self._replace(write._replace(upsert=False)))).matched_count:
+            with self._mapping.refusing("a generated id does not fit", "set the id"):
+                new = {"_id": self._mapping.new_id(), **write.document}
+            try:
+                return (yield from self._replace(write._replace(document=new)))
+            except DocumentError as error:
+                if error.code != Code.ImmutableField:  # else another caller has inserted a match
+                    raise
+        return result
+
+    def _needs_new_id(self, write: Write) -> bool:
+        """The store generates only ObjectIds, and a document that exists cannot take a new id."""
+        return write.upsert and self._mapping.has_own_ids and "_id" not in (*write.document, *equalities(write.filter))
+
+    def _statement_of(self, plain: CollectionMethods, write: Write) -> Statement:
+        """Translate a request of a bulk write. A replacement that `_needs_new_id` stays a `Write`."""
+        if write.kind == "insert":
+            stored = self._mapping.inserted(write.document)
+            body = plain.statement_of(write._replace(document=stored)).body
+            return Statement("insert", body, self._mapping.read_id(stored["_id"]))
+        options, document = dict(write.options), None
+        query = self._filter(write.filter, options.get("collation"))
+        if "hint" in options:
+            options["hint"] = self._hint(options["hint"])
+        if "sort" in options:
+            options["sort"] = self._order(options["sort"])
+        if write.kind == "update":
+            conditions = options.get("array_filters", ())
+            document, options["array_filters"] = self._changes(
+                write.document, query if write.upsert else None, conditions
+            )
+        elif write.kind == "replace":
+            document = self._mapping.document(write.document)
+        write = Write(write.kind, query, document, options, write.multi, write.upsert)
+        statement = plain.statement_of(write)
+        is_alone = write.kind == "replace" and self._needs_new_id(write)
+        return Statement("update", write, is_alone=True) if is_alone else statement
+
+    def _send(self, statements: Sequence[Statement], *, ordered: bool) -> Steps[Outcome]:
+        """Run statements of a bulk write as one command."""
+        first = statements[0]
+        if isinstance(first.body, Write):
+            return (yield from outcome_of(first, self._replace(first.body)))
+        if first.command == "delete":
+            plain = yield from self._plain(has_hint=any("hint" in one.body for one in statements))
+            return (yield from plain.send(statements, ordered=ordered))
+
+        def send(target: DocumentStore, some: Sequence[Statement]) -> Steps[Outcome]:
+            return self._write_to(lambda plain: plain.send(some, ordered=ordered), first.command == "insert", target)
+
+        if self._scope.buffer is not None and self._admission.records.other_names:
+            yield from self._settle_outside()
+        outcome = yield from self._upkeep.write_several(statements, send, ordered=ordered)
+        ids = {place: self._mapping.read_id(id, "unknown") for place, id in each(outcome.upserted.items())}
+        return outcome._replace(upserted=ids)
 
     def _update(self, filter: Spec, update: Spec, conditions: Sequence[Spec], **options: Any) -> Steps[UpdateResult]:
         query = self._filter(filter, options["collation"])
@@ -352,21 +401,22 @@ class ModelMethods(Generic[M]):
 
     def _write(self, write: Callable[[CollectionMethods], Steps[T]], *, inserted: int = 0) -> Steps[T]:
         """Run a write of documents. `inserted` is the number of those of an insert, which are valid models."""
+        if self._scope.buffer is not None and self._admission.records.other_names:
+            yield from self._settle_outside()
+        return (yield from self._upkeep.write(partial(self._write_to, write, inserted > 0), inserted))
 
+    def _write_to(
+        self, write: Callable[[CollectionMethods], Steps[T]], is_insert: bool, target: DocumentStore
+    ) -> Steps[T]:
         def check(collection: Collection, before: Document | None, after: Document) -> list[TextSearch]:
             self._upkeep.check(collection, before, after)
-            if not inserted:
+            if not is_insert:
                 self._mapping.check_update(before, after)
             return self._duplicates.searches(collection, before, after)
 
-        def write_to(target: DocumentStore) -> "Steps[T]":
-            checked = target.checking(check, self._form, self._upkeep.counting_nulls)
-            steps = write(CollectionMethods(checked, self._namespace, _AS_SENT))
-            return self._after_guard_indexes(steps) if target is self._store else steps  # else it creates them
-
-        if self._scope.buffer is not None and self._admission.records.other_names:
-            yield from self._settle_outside()
-        return (yield from self._upkeep.write(write_to, inserted))
+        checked = target.checking(check, self._form, self._upkeep.counting_nulls)
+        steps = write(CollectionMethods(checked, self._namespace, _AS_SENT))
+        return self._after_guard_indexes(steps) if target is self._store else steps  # else it creates them
 
     def _after_guard_indexes(self, steps: Steps[T]) -> Steps[T]:
         form, collection = self._form, self._scope.client_store().cached(self._namespace)

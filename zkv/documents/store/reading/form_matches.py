@@ -94,6 +94,13 @@ class FormMatches(Matches):
 
         return guarded
 
+    def guarded_entries(self, collection: Collection, plan: Plan) -> list[tuple[bytes, bytes]] | None:
+        """Return the ranges of index entries that must be empty for a plan to hold, or None if it needs more."""
+        risks = self._risks[id(plan)]
+        if risks.lacking or any(guard.by is None for guard in risks.guards):
+            return None
+        return [(start, end) for _, start, end in self._ranges_of(collection, risks)]
+
     @property
     def _wants_any_of_id(self) -> bool:
         """Whether the query names one `_id`, and a match in any of its spellings answers it."""

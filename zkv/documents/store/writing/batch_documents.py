@@ -11,14 +11,16 @@ from zkv.documents.errors import LIMITS_OF_PYTHON, DocumentError
 from zkv.documents.meter import tick
 from zkv.documents.query import Filter
 from zkv.documents.store.capped.options import cap_of
-from zkv.documents.store.catalogue.expiry import can_expire
+from zkv.documents.store.catalogue.expiry import Expiry, can_expire, read_expiry
+from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.placement import named_bucket
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.plan import Plan
-from zkv.documents.store.reading.query_execution import Matches
+from zkv.documents.store.reading.form_matches import FormMatches, matches_of
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.store.writing.batch_rows import BATCH_ROWS, BatchRows, Condition, EntryRange, Lookup, Unread
 from zkv.documents.store.writing.commit_room import CommitRoom
@@ -40,7 +42,8 @@ class BatchDocuments:
     """The documents for `writes`, which are the given writes up to the first one that needs a query of its own.
 
     Invariant: if the changes commit with `conditions`, each write has the outcome that it would have had alone at the
-    moment of that commit, after the writes before it.
+    moment of that commit, after the writes before it. A write runs alone if it meets an expired document, or if the
+    caller's form could find a document in another place.
     """
 
     def __init__(self, state: StoreState, collection: Collection, writes: Sequence[PendingWrite]) -> None:
@@ -50,6 +53,7 @@ class BatchDocuments:
         self._rows = BatchRows(collection)
         self._room = CommitRoom(collection)
         self._conditions: list[Condition] = []
+        self._expiry: Expiry | None = None
         self._searches: dict[PendingWrite, _Search] = {}
         places = 0
         for write in writes:
@@ -61,6 +65,8 @@ class BatchDocuments:
 
     def read(self) -> Steps[None]:
         """Read the index entries and the documents. Raises ChangedCollection."""
+        if can_expire(self._state, self._collection):
+            self._expiry = yield from read_expiry(self._state, self._collection)
         count = yield from self._rows.read([search.lookup for search in self._searches.values()], self._state.run_all)
         if self._state.reads is not None and any(write.shape is not None for write in self.writes):
             self._state.reads.documents += count
@@ -101,7 +107,10 @@ class BatchDocuments:
 
     def _run(self, write: PendingWrite, conditions: list[Condition]) -> Result:
         rows, search = self._rows, self._searches[write]
-        found = next((one for one in rows.candidates(search.lookup, conditions) if is_match(one, search.filter)), None)
+        candidates = map(self._require_live, rows.candidates(search.lookup, conditions))
+        found = next((one for one in candidates if is_match(one, search.filter)), None)
+        if found is None and write.shape is None and _has_other_ids(write.form, self._collection):
+            raise Unread
         if found is not None:  # any match will do, so the other rows do not matter
             conditions[:] = rows.unchanged(rows.key_of(found.encoded_id))
         effect = write.effect_on(self._state, found, search.filter)
@@ -116,13 +125,19 @@ class BatchDocuments:
         if change is not None and change.departure is not None:
             raise Unread
         if change is not None and change.after is not None and any(map(rows.has, change.new_keys)):
-            raise duplicate(self._collection, self._first_taken(change.new_keys, conditions), change.after.document)
+            raise duplicate(self._collection, self._first_taken(change, conditions), change.after.document)
         return write.modification.answer(effect), change
 
-    def _first_taken(self, keys: Sequence[bytes], conditions: list[Condition]) -> bytes:
-        """Return the first key that is known to exist, on condition that those before it do not. Raises Unread."""
-        if self._state.is_in_transaction:
+    def _require_live(self, stored: Stored) -> Stored:
+        if self._expiry is not None and self._expiry.has(stored.document):
             raise Unread
+        return stored
+
+    def _first_taken(self, change: Change, conditions: list[Condition]) -> bytes:
+        """Return the first new key that is known to exist, on condition that those before it do not. Raises Unread."""
+        if self._state.is_in_transaction or self._expiry is not None or change.searches:
+            raise Unread
+        keys = change.new_keys
         place = [self._rows.has(key) for key in keys].index(True)
         conditions += [condition for key in keys[: place + 1] for condition in self._rows.unchanged(key)]
         return keys[place]
@@ -145,11 +160,14 @@ def _without(conditions: list[Condition], keys: set[bytes]) -> list[Condition]:
     return [one for one in conditions if isinstance(one, CheckRange) or one.key not in keys]
 
 
+def _has_other_ids(form: Form | None, collection: Collection) -> bool:
+    """Whether a document can have a wanted `_id` only in this form, and so lie under another key."""
+    return form is not None and (form.ids_need_plan or (form.reads_text_ids and collection.may_have_text_id))
+
+
 def _search_of(state: StoreState, collection: Collection, write: PendingWrite) -> _Search | None:
     """Plan the search of a write, or return None if it needs a query of its own, which also reports what is invalid."""
     tick()
-    if can_expire(state, collection):
-        return None
     query = write.modification.query
     try:
         if write.shape is None:
@@ -157,9 +175,12 @@ def _search_of(state: StoreState, collection: Collection, write: PendingWrite) -
             return _Search(by_id, filter_beside_id(query)) if collection.collation is None else None
         if query.sort:
             return None
-        matches = Matches(state, collection.namespace, query)
+        matches = matches_of(state, collection.namespace, query)
         plan = matches.plans_for(collection)[0]
         lookup = _lookup_of(collection, plan, matches.buckets or range(len(collection.prefixes)))
+        if lookup is not None and isinstance(matches, FormMatches):
+            guards = matches.guarded_entries(collection, plan)
+            lookup = None if guards is None else lookup._replace(guards=[EntryRange(*one) for one in guards])
         return _Search(lookup, matches.filter, matches.collation, plan.indexes) if lookup is not None else None
     except (DocumentError, *LIMITS_OF_PYTHON):
         return None

@@ -35,12 +35,16 @@ class EntryRange(NamedTuple):
 
 
 class Lookup(NamedTuple):
-    """Where all matches of a statement are: under encoded `_id`s, keys of unique entries, or ranges of entries."""
+    """Where all matches of a statement are: under encoded `_id`s, keys of unique entries, or ranges of entries.
+
+    That holds only while the `guards` of the caller's form are empty.
+    """
 
     ids: Sequence[bytes] = ()
     entries: Sequence[bytes] = ()
     ranges: Sequence[EntryRange] = ()
     bucket: int | None = None  # the probable bucket of the documents, if the statement names a shard key
+    guards: Sequence[EntryRange] = ()
 
 
 class Unread(Exception):
@@ -70,7 +74,8 @@ class BatchRows:
         for key, row in (yield from requests.read_many_rows(keys, limits.READ_ROWS)).items():
             if row is not None:
                 self._versions[key], self._owners[key] = row
-        yield from self._read_ranges(Counter(chain.from_iterable(lookup.ranges for lookup in lookups)), run_all)
+        uses = Counter(chain.from_iterable((*lookup.guards, *lookup.ranges) for lookup in lookups))
+        yield from self._read_ranges(uses, run_all)
         ids: dict[bytes, int | None] = {}
         for lookup in each(lookups):
             if len(ids) < BATCH_ROWS:
@@ -117,6 +122,9 @@ class BatchRows:
 
     def _ids(self, lookup: Lookup, conditions: list[Condition]) -> Iterator[bytes | None]:
         """Yield the encoded `_id`s of a lookup. A final None says that further ones can be unread."""
+        if lookup.guards and any(True for _ in self._ids(Lookup(ranges=lookup.guards), conditions)):
+            yield None
+            return
         yield from lookup.ids
         for key in lookup.entries:
             conditions += self.unchanged(key)

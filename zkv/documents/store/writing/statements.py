@@ -31,7 +31,7 @@ from zkv.documents.store.writing.update_and_upsert_effects import (
     Updating,
 )
 from zkv.documents.store.writing.update_delete_many import modify_all
-from zkv.documents.store.writing.update_delete_one import modify
+from zkv.documents.store.writing.update_delete_one import direct_id, modify
 from zkv.documents.store.writing.write_queues import WriteBatch
 from zkv.documents.text.search import with_search
 from zkv.documents.updates import compile_update
@@ -186,7 +186,6 @@ def _writes_of(
 
     The list ends before the first statement that is invalid or applies to all matches.
     """
-    assert state.form is None, "a caller with a form sends single statements"
     writes: list[PendingWrite] = []
     for place in range(start, min(len(statements), start + limits.BATCHED_STATEMENTS)):
         tick()
@@ -196,7 +195,9 @@ def _writes_of(
             break
         if is_multi:
             break
-        encoded = modification.query.only_id
+        if state.form is not None:
+            modification = _in_form(state.form, modification, statements[place], "u")
+        encoded = direct_id(modification.query)
         shape = Shape() if encoded is None else None
         writes.append(PendingWrite(encoded or b"", modification, retry, place, state=state, shape=shape))
     return writes

@@ -5,6 +5,7 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer, RetryableWrite
+from zkv.documents.store.reading.query import Query
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection
 from zkv.documents.store.writing.commits import Interfered, Refused, commit_changes
 from zkv.documents.store.writing.pending_documents import DocumentsById
@@ -28,10 +29,7 @@ def modify(
     The attempt is repeated if other clients interfere. `statement` is the position in the command, under which `retry`
     stores the outcome. Raises DocumentError if the statement fails.
     """
-    encoded = modification.query.only_id
-    form = state.form
-    sorts_twins = form is not None and modification.query.sort and (form.reads_text_ids or form.ids_need_plan)
-    if encoded is not None and not sorts_twins:
+    if (encoded := direct_id(modification.query)) is not None:
         if state.reads is not None:
             state.reads.add_id(namespace)
         write = PendingWrite(encoded, modification, retry, statement, state=state)
@@ -44,6 +42,12 @@ def modify(
     answer = yield from run_write(state, namespace, write)
     assert answer is not None
     return answer
+
+
+def direct_id(query: Query) -> bytes | None:
+    """Return `only_id`, unless a sort must choose among the documents that have this `_id` in the query's form."""
+    form = query.form
+    return None if query.sort and form is not None and (form.reads_text_ids or form.ids_need_plan) else query.only_id
 
 
 def _try_alone(state: StoreState, namespace: Namespace, write: PendingWrite) -> Steps[Answer | None]:

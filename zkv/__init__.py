@@ -55,6 +55,7 @@ if TYPE_CHECKING:
     from zkv.client.client import Client, connect
     from zkv.client.documents.aio import AsyncCollection, AsyncDatabase, AsyncDocumentCursor, AsyncFoundDocuments
     from zkv.client.documents.blocking import Collection, Database, DocumentCursor, FoundDocuments
+    from zkv.client.documents.searches import AsyncSearchResults, SearchResults
     from zkv.client.documents.watchers import AsyncWatcher, Watcher
     from zkv.client.files import AsyncValueReader, AsyncValueWriter, ValueReader, ValueWriter
     from zkv.client.future import ResultFuture
@@ -140,6 +141,7 @@ __all__ = [
     "AsyncQueueTransaction",
     "AsyncReport",
     "AsyncScanIterator",
+    "AsyncSearchResults",
     "AsyncSnapshot",
     "AsyncTable",
     "AsyncTableScan",
@@ -217,6 +219,7 @@ __all__ = [
     "ResultGone",
     "RunningJob",
     "ScanIterator",
+    "SearchResults",
     "Snapshot",
     "SnapshotEntry",
     "SnapshotGone",
@@ -270,6 +273,7 @@ _NAMES: Final = {
     "zkv.client.transactions.aio": ("AsyncTransaction",),
     "zkv.client.client": ("Client", "connect"),
     "zkv.client.documents.blocking": ("Collection", "Database", "DocumentCursor", "FoundDocuments"),
+    "zkv.client.documents.searches": ("AsyncSearchResults", "SearchResults"),
     "zkv.client.documents.watchers": ("AsyncWatcher", "Watcher"),
     "zkv.client.files": ("AsyncValueReader", "AsyncValueWriter", "ValueReader", "ValueWriter"),
     "zkv.client.future": ("ResultFuture",),

@@ -19,7 +19,7 @@ CLASSES = {name: one for name, one in EXPORTS.items() if inspect.isclass(one)}
 TWINS = [name for name in CLASSES if f"Async{name}" in CLASSES]
 WITHOUT_TWIN = {"Client.pipeline", "LazyClient.pipeline", "AsyncChangeIterator.begin", "AsyncTableWatch.begin"}
 WITHOUT_TWIN |= {"AsyncDocumentCursor.aclose", "AsyncFoundDocuments.aclose", "AsyncFoundModels.aclose"}
-WITHOUT_TWIN |= {"AsyncPipelineResults.aclose", "AsyncWatcher.aclose"}
+WITHOUT_TWIN |= {"AsyncPipelineResults.aclose", "AsyncSearchResults.aclose", "AsyncWatcher.aclose"}
 WITHOUT_TWIN |= {f"ValueReader.{name}" for name in ("read1", "peek", "readable", "seekable")}  # of `io` only
 WITHOUT_TWIN |= {"ValueWriter.writable"}
 

@@ -66,6 +66,7 @@ READS: dict[str, tuple] = {
     **dict.fromkeys(["tables", "quotas", "shard_map", "access_rules", "ValueWriter.discard"], ()),
     "count_documents": (ONE,),
     "distinct": ("room",),
+    "search": ("room",),
     "mget": (["old"],),
     "TypedCollection.aggregate": ([],),
 }

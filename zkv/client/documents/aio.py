@@ -18,6 +18,7 @@ from zkv.client.documents.blocking import (
     require_kind,
     strict,
 )
+from zkv.client.documents.searches import AsyncSearchResults, of_dicts, with_text
 from zkv.client.documents.watchers import AsyncWatcher, checked_timeout
 from zkv.client.own_writes import RUNS, own_writes
 from zkv.client.runners import AsyncAsk, run_async, submit
@@ -183,7 +184,7 @@ def _by_id_first(general: F) -> F:
 
 @twin_of(Collection)
 class AsyncCollection(CollectionAttributes[AsyncAsk]):
-    """A Collection for asyncio. The results of `find` and `aggregate` are read with `async for`; others are awaited."""
+    """A Collection for asyncio. Await each method except `find`, `search` and `aggregate`, which return cursors."""
 
     insert_one = _write(CollectionMethods.insert_one)
     insert_many = _write(CollectionMethods.insert_many)
@@ -225,6 +226,13 @@ class AsyncCollection(CollectionAttributes[AsyncAsk]):
     ) -> "AsyncFoundDocuments":
         options = {"sort": sort, "skip": skip, "limit": limit, "hint": hint, "collation": collation}
         return AsyncFoundDocuments(self._scope, self._methods, filter, projection, **options)
+
+    @strict
+    def search(
+        self, text: str, filter: Spec | None = None, projection: Projection = None, *, skip: int = 0, limit: int = 0
+    ) -> AsyncSearchResults[Document]:
+        search = of_dicts(self._methods, self._scope.types, with_text(text, filter), projection)
+        return AsyncSearchResults(partial(_run, self._scope.in_this_process()), search, {"skip": skip, "limit": limit})
 
     @strict
     def aggregate(self, pipeline: Sequence[Spec], *, collation: CollationSpec = None) -> "AsyncDocumentCursor":

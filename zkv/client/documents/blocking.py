@@ -15,6 +15,7 @@ from bson import ObjectId
 
 from zkv.client import guards, runners
 from zkv.client.documents.declared_models import DeclaredModels
+from zkv.client.documents.searches import SearchResults, of_dicts, with_text
 from zkv.client.documents.slow_query_log import log_slow_query
 from zkv.client.documents.watchers import Watcher, checked_timeout
 from zkv.client.queues.blocking import surroundings
@@ -69,7 +70,7 @@ T = TypeVar("T")
 # The methods of databases and collections that a caller may use beside a transaction. A pipeline checks its last stage.
 _NO_PLAIN_WRITES: Final = frozenset(
     {"find", "find_one", "count_documents", "distinct", "aggregate", "index_information", "list_collection_names"}
-    | {"ensure_indexes", "watch"}
+    | {"ensure_indexes", "watch", "search"}
 )
 compare_by(ENTRIES, tenants_in)
 
@@ -497,6 +498,19 @@ class Collection(CollectionAttributes[Ask]):
         """
         options = {"sort": sort, "skip": skip, "limit": limit, "hint": hint, "collation": collation}
         return FoundDocuments(self._scope, self._methods, filter, projection, **options)
+
+    @strict
+    def search(
+        self, text: str, filter: Spec | None = None, projection: Projection = None, *, skip: int = 0, limit: int = 0
+    ) -> SearchResults[Document]:
+        """Return a cursor over the documents that have all words of `text` and match `filter`, the best first.
+
+        `text` is what a user has typed: it has no syntax, and its last word can be the beginning of a word. Without a
+        word, nothing matches. The other arguments are those of `find`. DocumentError 2: the text has more than 256
+        characters. DocumentError 27: the collection has no text index.
+        """
+        search = of_dicts(self._methods, self._scope.types, with_text(text, filter), projection)
+        return SearchResults(partial(_run, self._scope.in_this_process()), search, {"skip": skip, "limit": limit})
 
     @strict
     def aggregate(self, pipeline: Sequence[Spec], *, collation: CollationSpec = None) -> "DocumentCursor":

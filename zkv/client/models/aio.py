@@ -6,10 +6,12 @@ from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
 
 from zkv.client.documents.aio import AsyncCollection, AsyncDocumentCursor, _by_id_first, _run, _within
 from zkv.client.documents.blocking import Scope, like, strict
+from zkv.client.documents.searches import AsyncSearchResults, with_text
 from zkv.client.documents.watchers import AsyncWatcher, checked_timeout
 from zkv.client.models.blocking import FoundModels, PipelineResults, TypedCollection
 from zkv.client.models.indexes import Indexes
 from zkv.client.models.methods import Declaration, ModelMethods, TypedAttributes, require_no_options
+from zkv.client.models.searches import of_models
 from zkv.client.models.values import Times
 from zkv.client.models.watching import watch_models
 from zkv.client.runners import AsyncAsk
@@ -111,6 +113,11 @@ class AsyncTypedCollection(TypedAttributes[AsyncAsk, M]):
     ) -> "AsyncFoundModels[M]":
         options = {"sort": sort, "skip": skip, "limit": limit, "hint": hint, "collation": collation}
         return AsyncFoundModels(self._scope, self._declared, filter, **options)
+
+    @strict
+    def search(self, text: str, filter: Spec | None = None, *, skip: int = 0, limit: int = 0) -> AsyncSearchResults[M]:
+        search = of_models(self._scope, self._declared, with_text(text, filter))
+        return AsyncSearchResults(partial(_run, self._scope.in_this_process()), search, {"skip": skip, "limit": limit})
 
 
 @twin_of(FoundModels)

@@ -5,9 +5,11 @@ from functools import partial
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
 from zkv.client.documents.blocking import Collection, DocumentCursor, Scope, _by_id_first, _run, _within, like, strict
+from zkv.client.documents.searches import SearchResults, with_text
 from zkv.client.documents.watchers import Watcher, checked_timeout
 from zkv.client.models.indexes import Indexes
 from zkv.client.models.methods import Declaration, ModelMethods, TypedAttributes, require_no_options
+from zkv.client.models.searches import of_models
 from zkv.client.models.values import Times
 from zkv.client.models.watching import watch_models
 from zkv.client.runners import Ask
@@ -105,6 +107,12 @@ class TypedCollection(TypedAttributes[Ask, M]):
         """Return a cursor over the models that match, as `Collection.find` does. Only `raw` has projections."""
         options = {"sort": sort, "skip": skip, "limit": limit, "hint": hint, "collation": collation}
         return FoundModels(self._scope, self._declared, filter, **options)
+
+    @strict
+    def search(self, text: str, filter: Spec | None = None, *, skip: int = 0, limit: int = 0) -> SearchResults[M]:
+        """Return a cursor over the models that have all words of `text`, as `Collection.search` does."""
+        search = of_models(self._scope, self._declared, with_text(text, filter))
+        return SearchResults(partial(_run, self._scope.in_this_process()), search, {"skip": skip, "limit": limit})
 
 
 class FoundModels(QueryBuilder, Generic[M]):

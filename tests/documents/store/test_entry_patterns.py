@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 from bson import Code, Regex
-from bson.raw_bson import RawBSONDocument
 
 from tests.documents.store.raw_bson import SYMBOL, document, element
 from tests.documents.store.shop import USERS, Shop, ids_of, shop_with
@@ -123,7 +122,7 @@ def test_array_is_read_only_if_an_element_matches() -> None:
 
 def test_symbol_and_longest_whole_entry_are_tested() -> None:
     shop = shop_with([{"_id": n, "a": "a" * n, "b": "b" * 100} for n in range(1_890, 1_895)], {"a": 1, "b": 1})
-    shop.run(shop.client.insert(USERS, [RawBSONDocument(document(element("_id", 1), SYMBOL))]))
+    shop.run(shop.client.insert(USERS, [document(element("_id", 1), SYMBOL)]))
     assert shop.run(shop.client.count(USERS, filter={"a": Regex("x")})) == 1
     assert examined(shop, {"count": "users", "query": {"a": Regex("x")}}) == 0
 

@@ -19,6 +19,9 @@ from zkv.documents.scalars.types import shown
 from zkv.documents.values import MISSING
 from zkv.documents.values.collated import sort_key
 
+# A document with this field stands for that many equal ones: see `tallies`. No field of BSON can have this name.
+TIMES: Final = "\0times"
+
 
 class _Total(Sum):
     result = Sum.total
@@ -125,6 +128,9 @@ class _Deviation(Deviation):
         return super().result(is_sample=self._is_sample)
 
 
+_COUNT: Final = Field(lambda document, variables: document.get(TIMES, 1), lambda memory: _Total())
+
+
 def _plain(start: Callable[[Memory], Accumulator]) -> Callable[[str, Any, Scope], Field]:
     def compile_field(name: str, argument: Any, scope: Scope) -> Field:
         if isinstance(argument, list):
@@ -137,7 +143,16 @@ def _plain(start: Callable[[Memory], Accumulator]) -> Callable[[str, Any, Scope]
 def _compile_count(name: str, argument: Any, scope: Scope) -> Field:
     if argument != {}:
         raise DocumentError("$count takes no arguments, i.e. $count:{}", Code.TypeMismatch)
-    return Field(lambda document, variables: 1, lambda memory: _Total())
+    return _COUNT
+
+
+def _compile_sum(name: str, argument: Any, scope: Scope) -> Field:
+    return _COUNT if is_count({name: argument}) else _plain(_COUNT.start)(name, argument, scope)
+
+
+def is_count(spec: Mapping[str, Any]) -> bool:
+    """Whether a valid accumulator is the number of documents, as an integer. Only such a one honours TIMES."""
+    return "$count" in spec or (type(spec.get("$sum")) is int and spec["$sum"] == 1)
 
 
 def compile_accumulator(name: str, spec: Any, scope: Scope) -> Field:
@@ -159,7 +174,7 @@ def compile_accumulator(name: str, spec: Any, scope: Scope) -> Field:
 
 
 OF_ONE_EXPRESSION: Final[dict[str, Callable[[str, Any, Scope], Field]]] = {  # they read only their operand
-    "$sum": _plain(lambda memory: _Total()),
+    "$sum": _compile_sum,
     "$avg": _plain(lambda memory: _Average()),
     "$min": _plain(lambda memory: _Extreme(memory, operator.lt)),
     "$max": _plain(lambda memory: _Extreme(memory, operator.gt)),

@@ -4,30 +4,37 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from zkv.documents.aggregation.stage import Find, ParsedStages
+from zkv.documents.aggregation.tallies import counting_of, key_paths
 from zkv.documents.meter import each
-from zkv.documents.query.expression_ranges import is_field, operation
 
 Order = tuple[tuple[str, bool], ...]  # the pairs (path, descending)
 
 
 class Firsts(NamedTuple):
-    """Of the documents with equal values at `paths`, the first in this `order` suffices. Without an order, any does."""
+    """Of the documents with equal values at `paths`, the first in this `order` suffices. Without an order, any does.
+
+    With `counts`, it must also tell for how many documents it stands.
+    """
 
     paths: tuple[str, ...]
     order: Order
+    counts: bool = False
 
 
 def group_firsts(query: Find, stages: ParsedStages) -> Firsts | None:
     """Return which results of the query suffice for these valid stages, or None if they may need all."""
-    if not stages or stages[0][0] != "$group" or query.skip or query.limit:
+    if not stages or stages[0][0] not in ("$group", "$sortByCount") or query.skip or query.limit:
         return None
-    spec = stages[0][1]
-    key = spec["_id"]
-    fields = list(key.values()) if isinstance(key, Mapping) and not operation(key)[0] else [key]
-    orders = {_order_of(accumulator, query.sort) for name, accumulator in each(spec.items()) if name != "_id"}
-    if not fields or not all(map(is_field, fields)) or len(orders) > 1 or () in orders:
+    name, spec = stages[0]
+    if (counting := counting_of(stages)) is not None and (name != "$group" or len(spec) > 1):
+        return None if query.sort else Firsts(counting.paths, (), counts=True)
+    if name != "$group":
         return None
-    return Firsts(tuple(field[1:] for field in fields), next(iter(orders), ()))
+    paths = key_paths(spec["_id"])
+    orders = {_order_of(accumulator, query.sort) for field, accumulator in each(spec.items()) if field != "_id"}
+    if not paths or len(orders) > 1 or () in orders:
+        return None
+    return Firsts(paths, next(iter(orders), ()))
 
 
 def _order_of(accumulator: Mapping[str, Any], sort: Mapping[str, Any]) -> Order:

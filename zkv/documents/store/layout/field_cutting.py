@@ -7,9 +7,9 @@ A document stays whole if cutting saves no work, or if its fields do not end whe
 in the list of fields and in a kept value. Nothing reads the inside of a value that is left out.
 """
 
-from collections.abc import Collection, Sequence
-from itertools import accumulate, repeat
-from operator import eq
+from collections.abc import Collection, Iterable, Sequence
+from itertools import accumulate, compress, repeat
+from operator import add, and_, eq
 from struct import Struct, error
 from typing import Any, Final, NamedTuple
 
@@ -74,6 +74,31 @@ def cut(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes] | No
     return [one or content for one, content in zip(found, contents, strict=True)] if any(found) else None
 
 
+class Column(NamedTuple):
+    """The encoded `values` of one field in the documents at `places`. `head` is their BSON type and name."""
+
+    head: bytes
+    places: Sequence[int]
+    values: Sequence[bytes]
+
+
+def column(contents: Sequence[bytes], name: bytes) -> Column | None:
+    """Read a top-level field of the documents that begin as the first one does, up to that field and its type.
+
+    A document in which the name may occur again is left out, because its last occurrence counts.
+    """
+    runs = _runs(contents[0], (name,))
+    count = next((place for place, run in enumerate(runs, 1) if run.kept), 0)
+    if not count or contents[0].count(name + b"\0") > 1:
+        return None
+    (heads, values), fitting = _read(runs[:count], contents)
+    occurrences = list(map(bytes.count, contents, repeat(name + b"\0")))
+    if fitting is None and occurrences.count(1) == len(contents):
+        return Column(heads[0], range(len(contents)), values)
+    passes = list(map(and_, map(eq, occurrences, repeat(1)), fitting or repeat(True)))
+    return Column(heads[0], list(compress(range(len(contents)), passes)), list(compress(values, passes)))
+
+
 def _fields(content: bytes, names: Collection[bytes] | None = None) -> list[_Field] | None:
     """List the top-level fields, or those with these names. Returns None if the fields are too many or damaged."""
     fields: list[_Field] = []
@@ -124,9 +149,22 @@ def _by_layouts(contents: Sequence[bytes], names: Collection[bytes]) -> list[byt
 
 def _together(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes]:
     """Cut the documents that have the layout of the first one, unless it is rare. The result is empty for others."""
-    count, runs = len(contents), _runs(contents[0], names)
+    runs = _runs(contents[0], names)
     if not runs or not _is_frequent(runs, contents):
-        return [b""] * count
+        return [b""] * len(contents)
+    pieces, fitting = _read(runs, contents)
+    elements = list(map(b"".join, zip(*pieces, strict=True))) if pieces else [b""] * len(contents)
+    sizes = map(_SIZE.pack, map(add, map(len, elements), repeat(_LENGTH_BYTES + 1)))
+    found = list(map(b"".join, zip(sizes, elements, repeat(b"\0"), strict=False)))  # `enclosed`, without its calls
+    return found if fitting is None else [one if fits else b"" for one, fits in zip(found, fitting, strict=True)]
+
+
+def _read(runs: list[_Run], contents: Sequence[bytes]) -> tuple[list[Sequence[bytes]], Iterable[bool] | None]:
+    """Read the first runs of a layout, or all. Returns the columns of the kept heads and values, and which fit.
+
+    The second result is None if all documents have that layout. The columns mean nothing for the others.
+    """
+    count = len(contents)
     joined = b"".join(contents) + bytes(len(contents[0]))  # a run can be longer than the last document
     sizes = list(map(len, contents))
     positions = [0, *accumulate(sizes)]
@@ -148,11 +186,8 @@ def _together(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes
         if run.keeps_last:
             pieces.append(_values(joined, positions, size - _LENGTH_BYTES, after, ends))
         positions = after if max(after) <= limit else list(map(min, after, ends))
-    found = list(map(enclosed, map(b"".join, zip(*pieces, strict=True)))) if pieces else [enclosed(b"")] * count
     failed = [map(eq, seen, wanted) for seen, wanted in checks if seen != wanted]
-    if not failed:
-        return found
-    return [one if fits else b"" for one, fits in zip(found, map(all, zip(*failed, strict=True)), strict=True)]
+    return pieces, map(all, zip(*failed, strict=True)) if failed else None
 
 
 def _is_frequent(runs: list[_Run], contents: Sequence[bytes]) -> bool:

@@ -17,6 +17,7 @@ from zkv.documents.store.planning.candidate_plans import make_plans
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.special_indexes import Spec
 from zkv.documents.store.sources.combined_source import CombinedSource
+from zkv.documents.store.sources.counted_source import CountedSource
 from zkv.documents.store.sources.distinct_source import DistinctSource, Jumps
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import CompleteSource
@@ -26,9 +27,10 @@ _GROUP_ENTRIES_MIN: Final = 16  # a scan reads smaller groups more cheaply than 
 
 
 class _OneOfEach(NamedTuple):
-    """A `Reader` of one document for each value of some index fields: see DistinctSource."""
+    """A `Reader` of one document for each value of some index fields: see DistinctSource and CountedSource."""
 
     jumps: Jumps
+    counts: bool = False
 
     @property
     def indexes(self) -> Sequence[Index]:
@@ -36,12 +38,21 @@ class _OneOfEach(NamedTuple):
 
     def source(self, opened: OpenCollection, run_all: RunAll) -> Source:
         buckets = opened.buckets
-        sources = [CompleteSource(opened, DistinctSource(opened, one, self.jumps)) for one in buckets]
+        sources = [
+            CountedSource(opened, one, self.jumps)
+            if self.counts
+            else CompleteSource(opened, DistinctSource(opened, one, self.jumps))
+            for one in buckets
+        ]
         return CombinedSource(sources, None, run_all)
 
     def stage(self) -> Document:
         by = self.jumps.scan.by
-        entries = {"stage": "DISTINCT_SCAN", "keyPattern": by.key_pattern, "indexName": by.name}
+        entries = {
+            "stage": "COUNT_SCAN" if self.counts else "DISTINCT_SCAN",
+            "keyPattern": by.key_pattern,
+            "indexName": by.name,
+        }
         return {"stage": "FETCH", "inputStage": entries}
 
 
@@ -75,7 +86,8 @@ def distinct_plan(
         else:
             jumps = _for_groups(collection, wanted, plain)
         if jumps is not None:
-            return Plan(_OneOfEach(jumps), is_exact=True, needs_filter=bool(spec))
+            counts = isinstance(wanted, Firsts) and wanted.counts
+            return Plan(_OneOfEach(jumps, counts), is_exact=True, needs_filter=bool(spec))
     return None
 
 
@@ -83,6 +95,8 @@ def _for_groups(collection: Collection, wanted: Firsts, jumps: Jumps) -> Jumps |
     """Adapt the jumps so that they find the first document of each group, or return None if they cannot."""
     index, guards, count = jumps.scan.by, array_guards(collection, wanted.paths), max(jumps.places) + 1
     if guards is None or index.is_multikey or index.is_sparse or (index.is_unique and collection.is_sharded):
+        return None
+    if wanted.counts and index.collation is not None:  # its keys can be approximate
         return None
     equal = dict(index.fields[:count])
     order = [(path, descending) for path, descending in wanted.order if path not in equal]

@@ -3,9 +3,11 @@
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
+from zkv.documents.aggregation.accumulators import TIMES
 from zkv.documents.aggregation.stage import Item, ParsedStages, Wait, waiting
+from zkv.documents.aggregation.tallies import Tally, counting_of
 from zkv.documents.aggregation.used_paths import pipeline_fields, pipeline_paths
 from zkv.documents.meter import Hold, tick
 from zkv.documents.scalars.sizes import Size
@@ -14,11 +16,13 @@ from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.layout.bson_codec import Document, encode_result
 from zkv.documents.store.layout.exact_bson import exact_document
 from zkv.documents.store.layout.page_decoding import exact_fields, exact_page
+from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.intercepted_requests import with_requests
 from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.store.reading.sorting import failed_before
+from zkv.documents.store.sources.counted_source import Counted
 
 Keep = Callable[[bytes], bool]  # takes a result, and returns whether there are enough
 
@@ -94,9 +98,18 @@ def _documents(matches: Matches, stages: ParsedStages) -> Iterator[Item]:
     paths = matches.used_paths = pipeline_fields(stages) if grouped is None else grouped
     decoded = exact_fields if grouped is None else exact_page
     matches.is_grouped = "$group" in [name for name, _ in stages]
+    tally = None if (counting := counting_of(stages)) is None else Tally(counting)
     while not matches.is_finished:
         page = yield from waiting(matches.next_page(), is_of_source=True)
-        yield from matches.in_form(page, decoded(page, paths), paths)
+        documents = matches.in_form(page, decoded(page, paths), paths)
+        if page and matches.plan and matches.plan.reader and isinstance(page[0], Counted):
+            yield from (
+                {**one, TIMES: cast(Counted, stored).times} for one, stored in zip(documents, page, strict=True)
+            )
+        else:
+            yield from documents if tally is None else tally.add(documents, sum(map(len, as_page(page).contents)))
+    if tally is not None:
+        yield from tally.results()
 
 
 class PipelineCursor:

@@ -28,24 +28,24 @@ class GroupIndex:
         self._runs: dict[bytes, array[int]] = {}  # the first and the last version of each run, in their order
         self._latest: dict[bytes, int] = {}  # the last version of each group since `_begun`, in their order
 
-    def add(self, group: bytes, version: int) -> None:
-        """Add the shard's newest change."""
+    def add(self, group: bytes, first: int, last: int) -> None:
+        """Add the shard's newest changes, which have the versions from `first` to `last`."""
         runs = self._runs.get(group)
         if runs is None:
-            self._add_group(group, version)
-        elif runs[-1] + 1 >= version:
-            runs[-1] = version
+            self._add_group(group, first, last)
+        elif runs[-1] + 1 >= first:
+            runs[-1] = last
         else:
-            runs.extend((version, version))
+            runs.extend((first, last))
         self._latest.pop(group, None)
-        self._latest[group] = version
+        self._latest[group] = last
 
     def add_earlier(self, changes: Iterable[tuple[bytes, int]], after: int) -> None:
         """Add the groups and versions of all changes between `after` and `self.after`, the newest first."""
         for group, version in changes:
             runs = self._runs.get(group)
             if runs is None:
-                self._add_group(group, version)
+                self._add_group(group, version, version)
             elif runs[0] - 1 <= version:
                 runs[0] = version
             else:
@@ -90,8 +90,8 @@ class GroupIndex:
                 found.append((group, version if place % 2 else runs[place - 1]))
         return found
 
-    def _add_group(self, group: bytes, version: int) -> None:
-        self._runs[group] = array("Q", (version, version))
+    def _add_group(self, group: bytes, first: int, last: int) -> None:
+        self._runs[group] = array("Q", (first, last))
         insort(self._groups, group)
 
 

@@ -12,6 +12,7 @@ catalogues of tenants belong to the main sequence.
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping
+from functools import lru_cache
 from heapq import merge
 from itertools import chain
 from typing import Final
@@ -24,6 +25,7 @@ from zkv.core.formats.documents import is_of_documents
 from zkv.core.shard.changefeed.dropped_groups import DroppedGroups
 from zkv.core.shard.changefeed.group_index import GroupIndex
 from zkv.core.shard.changefeed.messages import REQUESTED
+from zkv.core.shard.changefeed.packs import PACK_VERSIONS, Change, scan_changes, store_changes
 from zkv.core.shard.changefeed.records import (
     APP_OFFSET,
     APP_RETENTION_RECORD,
@@ -43,6 +45,7 @@ from zkv.core.shard.changefeed.records import (
     has_all,
     pack_change,
     pack_timed_put,
+    pack_timed_puts,
     position_of,
     version_at,
     with_times,
@@ -56,7 +59,9 @@ from zkv.core.shard.metadata import ShardMetadata
 SKIPPED_MAX = 1_000
 RECENT_ROWS_MAX = 2_000
 RECENT_BYTES_MAX = 512 * 1024
+_LAST_VERSION: Final = APP_OFFSET - 1 - PACK_VERSIONS  # its block ends within its sequence
 _NO_GROUP: Final = b"/"  # its keys belong to the main sequence
+_is_of_documents: Final = lru_cache(4_096)(is_of_documents)  # each commit asks this for its key group
 Stored = Iterator[tuple[bytes, bytes]]  # changes by engine key
 Older = tuple[tuple[int, int], ...]  # (space, last version) of changes from before a split or a merge
 
@@ -83,6 +88,8 @@ class ChangeHistory:
         # The latest changes, so that a changefeed without backlog does not scan the engine in each turn.
         self._recent: list[tuple[bytes, bytes]] = []
         self._recent_bytes = 0
+        self._new: list[Change] = []  # the changes of the main sequence that the turn lacks
+        self._new_of_apps: list[Change] = []
         self.dropped_groups = DroppedGroups(metadata)
         self.index: GroupIndex | None = None
         self.load()
@@ -123,14 +130,13 @@ class ChangeHistory:
 
     def sequence_of(self, key: bytes) -> ChangeSequence:
         """The sequence that gets the changes of this partition key."""
-        is_of_apps = not is_of_documents(key) if self.tenant_parts else bool(kind_of(key))
+        is_of_apps = not _is_of_documents(key) if self.tenant_parts else bool(kind_of(key))
         return self._apps if self.separates_apps and is_of_apps else self._main
 
     # Writing ---------------------------------------------------------------------------------------------------------
 
     def add(
         self,
-        changes: WriteBatch,
         version: int,
         key: bytes,
         value: StoredValue | None,
@@ -148,23 +154,47 @@ class ChangeHistory:
             stored = pack_change(value, together, cause, expires_at, is_only_ttl=is_only_ttl)
             stored = with_times(stored, self.times) if self.times else stored
         engine_key = self._prefix + version.to_bytes(VERSION_BYTES, "big") + key
-        sequence, index = self._main, self.index
-        if self.separates_apps or index is not None:
-            group = group_of(key)
-            if group != self._group:
-                self._group, self._group_sequence = group, self.sequence_of(group)
-            sequence = self._group_sequence
-            if index is not None and not sequence.offset:
-                index.add(group, version)
-        changes[_moved(engine_key, sequence.offset) if sequence.offset else engine_key] = stored
-        self._recent.append((engine_key, stored))
-        size = len(engine_key) + len(stored)
+        if self.separates_apps or self.index is not None:
+            self._enter(group_of(key))
+        self._keep([(engine_key, stored)], version, version, len(engine_key) + len(stored))
+
+    def add_puts(self, first: int, keys: list[bytes], values: list[bytes], last: int) -> None:
+        """As `add` for puts without a TTL and a cause, with the versions from `first` on. `last` is 0 or their last."""
+        group = group_of(min(keys))
+        if self.times and group == group_of(max(keys)):
+            self._enter(group)
+            prefix, stored = self._prefix, pack_timed_puts(values, self.times, is_batch=last > 0)
+            changes = [
+                (prefix + (first + place).to_bytes(VERSION_BYTES, "big") + key, stored[place])
+                for place, key in enumerate(keys)
+            ]
+            size = sum(map(len, chain(keys, stored))) + (SPACE_BYTES + VERSION_BYTES) * len(keys)
+            if self._group_sequence.new_bytes + size < self._step_bytes:  # else a step can end at any of them
+                self._keep(changes, first, first + len(keys) - 1, size)
+                return
+        for place, key in enumerate(keys):
+            self.add(first + place, key, values[place], last=last)
+
+    def _enter(self, group: bytes) -> None:
+        if group != self._group:
+            self._group, self._group_sequence = group, self.sequence_of(group)
+
+    def _keep(self, changes: list[Change], first: int, last: int, size: int) -> None:
+        """Keep changes of the entered key group, which have the versions from `first` to `last`."""
+        sequence, index = self._group_sequence, self.index
+        if sequence.offset:
+            self._new_of_apps += [(_moved(key, sequence.offset), stored) for key, stored in changes]
+        else:
+            self._new += changes
+            if index is not None:
+                index.add(self._group, first, last)
+        self._recent += changes
         self._recent_bytes += size
         if self._recent_bytes > RECENT_BYTES_MAX or len(self._recent) > RECENT_ROWS_MAX:
             self._forget_recent()
         sequence.new_bytes += size
         if sequence.new_bytes >= self._step_bytes:
-            self._end_step(sequence, version)
+            self._end_step(sequence, last)
             self._forget_older()
 
     def _end_step(self, sequence: ChangeSequence, version: int) -> None:
@@ -241,6 +271,14 @@ class ChangeHistory:
             self._main.drop(entry.drop.version)
             self._trim_index()
 
+    def finish(self, turn: WriteBatch) -> None:
+        """Add the new changes to the turn that has their rows, and write the records that have changed."""
+        if self._new or self._new_of_apps:
+            store_changes(turn, self.space, self._new + self._new_of_apps)
+            self._new, self._new_of_apps = [], []
+        if self.keep_ms:
+            self.store()
+
     def store(self) -> None:
         """Write the records that have changed. Called at the end of a turn, and before a split."""
         if self.keep_ms:
@@ -281,21 +319,25 @@ class ChangeHistory:
         if recent and first >= recent[0][0][: SPACE_BYTES + VERSION_BYTES]:
             end = bisect_left(recent, (self._prefix + position_of(last + 1), b""))
             return iter(recent[bisect_left(recent, (first, b"")) : end])
-        scans = [self._rows.scan(*span) for span in self._spans(position, last)]
+        scans = self._scans(position, last)
         return scans[0] if len(scans) == 1 else merge(*scans, key=_position)
 
-    def _spans(self, position: bytes, last: int) -> list[tuple[bytes, bytes]]:
-        """The engine ranges of the main sequence from `position` up to the version `last`, ordered as in `_scan`."""
-        stops = [
-            (space, position_of(min(stop, last) + 1)) for space, stop in [*reversed(self.older), (self.space, last)]
+    def _scans(self, position: bytes, last: int, offset: int = 0, *, reverse: bool = False) -> list[Stored]:
+        """The changes of each space from `position`, which has the sequence's `offset`, up to the version `last`.
+
+        Of two copies of a change, the first counts: that of the last merge, with its expiry time by this clock.
+        """
+        stops = [*reversed(self.older), (self.space, last)]
+        return [
+            scan_changes(self._rows, space, position, offset + min(stop, last), reverse=reverse)
+            for space, stop in stops
         ]
-        return [(change_key(space, position), change_key(space, stop)) for space, stop in stops if position < stop]
 
     def index_earlier(self, count: int) -> int:
         """Extend `index` backwards by about `count` changes. Return how many were read."""
         index, after = self.index, self._main.dropped
         assert index is not None
-        scans = [self._rows.scan(*span, reverse=True) for span in self._spans(position_of(after + 1), index.after)]
+        scans = self._scans(position_of(after + 1), index.after, reverse=True)
         found: list[tuple[bytes, int]] = []
         for engine_key, _ in merge(*scans, key=_position, reverse=True):
             version = version_at(engine_key[SPACE_BYTES:])
@@ -333,12 +375,7 @@ class ChangeHistory:
 
     def _scan(self, sequence: ChangeSequence, start: bytes, end: bytes, position: bytes) -> Stored:
         first = max(position, position_of(sequence.offset + sequence.dropped + 1))
-        # Of two copies of a change, the first counts: that of the last merge, with its expiry time by this clock.
-        stops = [(space, last + 1) for space, last in reversed(self.older)] + [(self.space, APP_OFFSET - 1)]
-        scans = [
-            self._rows.scan(change_key(space, first), change_key(space, position_of(sequence.offset + stop)))
-            for space, stop in stops
-        ]
+        scans = self._scans(first, _LAST_VERSION, sequence.offset)
         return _own(merge(*scans, key=_position) if self.older else scans[0], sequence.parts, start, end)
 
     # Splits and merges -----------------------------------------------------------------------------------------------

@@ -28,12 +28,14 @@ _TOGETHER_BYTES: Final = 2
 _DELETED: Final = b"\0"
 _STORED: Final = b"\1"
 _LARGE: Final = b"\2"  # a header follows
+PACK: Final = bytes(_TOGETHER_BYTES) + b"\3"  # begins a row with several changes; see `packs`
 _KIND_BITS: Final = 3  # the bits that have one of these kinds; the flags below share their byte
 _EXPIRES: Final = 4  # an expiry time follows that byte
 _ONLY_TTL: Final = 8
 _CAUSE_SHIFT: Final = 4
 _HAS_TIMES: Final = 128  # the change ends with its commit time and a resolved time
 _TIMES: Final = Struct(">QQ")
+_pack_together = Struct(">H").pack
 _TIMED_PUT: Final = bytes([_STORED[0] | _HAS_TIMES])
 _SINGLE: Final = bytes(_TOGETHER_BYTES) + _STORED
 _DATA_AT: Final = _TOGETHER_BYTES + 1
@@ -194,6 +196,12 @@ def with_times(stored: bytes, times: bytes) -> bytes:
 def pack_timed_put(value: bytes, together: int, times: bytes) -> bytes:
     """As `pack_change` and `with_times` for the most frequent change, in one step."""
     return b"".join((together.to_bytes(_TOGETHER_BYTES, "big"), _TIMED_PUT, value, times))
+
+
+def pack_timed_puts(values: list[bytes], times: bytes, *, is_batch: bool) -> list[bytes]:
+    """As `pack_timed_put` for consecutive versions. With `is_batch`, they are the end of an atomic batch."""
+    together = range(len(values) - 1, -1, -1) if is_batch else [0] * len(values)
+    return [b"".join((_pack_together(together[place]), _TIMED_PUT, value, times)) for place, value in enumerate(values)]
 
 
 def unpack_change(position: bytes, stored: bytes) -> StoredChange:

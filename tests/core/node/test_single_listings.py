@@ -13,6 +13,7 @@ from zkv.core.protocol.owners import OWNER_LEASE_MS
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckNoHistory, CheckVersion, ReleaseLocks
 from zkv.core.shard.commands import MAJORITY, Delete, Failed, Put, WriteGroup, Written
 from zkv.core.shard.request_groups import Group
+from zkv.documents.store.layout.keys import loss_key
 from zkv.wire import codec
 
 ID = new_id("shop", UUID)
@@ -78,7 +79,7 @@ def test_an_old_lease_gives_no_name() -> None:
     nodes = AppNodes()
     nodes.store(FIRST)
     assert nodes.permits(nodes.read(ID + b"/c"))
-    nodes.store(Delete(FIRST.key), name_row("bank", "a", ID))
+    nodes.store(Delete(FIRST.key), name_row("bank", "a", ID), Put(loss_key("shop", "\0") + ID, b""))
     assert not succeeds(nodes, nodes.batch(FIRST))
 
 

@@ -1,6 +1,6 @@
 """Finds a rename between databases that would leave no lasting proof (rule 79). See COLLECTION_HISTORY."""
 
-from typing import Final
+from typing import Any, Final
 
 from zkv.core.node.app_rights.catalogue_index import NAMES, losses_of
 from zkv.core.shard.atomic_batch import WITH_VALUE, AtomicBatch, AtomicGroup
@@ -21,8 +21,9 @@ def has_unrecorded_move(group: AtomicGroup) -> bool:
 
 
 def _is_unrecorded(batch: AtomicBatch) -> bool:
-    stored = [one.key for one in batch.operations if type(one) in WITH_VALUE]
-    sources = _databases([one.key for one in batch.operations if type(one) is Delete])
+    operations: tuple[Any, ...] = batch.operations
+    stored = [one.key for one in operations if type(one) in WITH_VALUE]
+    sources = _databases([one.key for one in operations if type(one) is Delete])
     left = [source for source in sources if _databases(stored) - {source}]
     return not all(any(key.startswith(losses_of(source) + b"\0") for key in stored) for source in left)
 

@@ -12,6 +12,11 @@ _SCRIPT: Final = "local n = redis.call('incr', KEYS[1]) redis.call('pexpire', KE
 _LARGE: Final = b"x" * 500_000
 
 
+def _count_after_change(r: Any) -> Any:
+    """Clear and set a bit of a string of 500 KB. To set a bit that is already set would write nothing."""
+    return r.pipeline().setbit("flags", 4_000_000, 0).setbit("flags", 4_000_000, 1).bitcount("flags").execute()[2]
+
+
 @filled
 def with_values(store: Store) -> Any:
     """Return a client of a database with `size` strings, and with values of each type that have as many members."""
@@ -56,6 +61,7 @@ def _calls(size: int) -> dict[str, Call]:
         "XREVRANGE of 100": lambda r: len(r.xrevrange("stream", count=100)),
         "PFADD and PFCOUNT": lambda r: bool(r.pipeline().pfadd("seen", next(fresh)).pfcount("seen").execute()[1]),
         "SETBIT and BITCOUNT": lambda r: r.pipeline().setbit("bits", 4_000_000, 1).bitcount("bits").execute()[1],
+        "SETBIT that changes a bit, and BITCOUNT": _count_after_change,
         "a script": lambda r: r.eval(_SCRIPT, 1, "rate"),
         "SCAN of all": lambda r: len({*r.scan_iter("k*", count=1_000)}),
         "KEYS with a prefix": lambda r: len(r.keys("k199*")),

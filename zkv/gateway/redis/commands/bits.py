@@ -12,6 +12,7 @@ from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, RedisError, Reply
 
 _OFFSETS: Final = 2**32
+_ZEROS: Final = bytes(16 * 1024)
 _NOT_OFFSET: Final = "ERR bit offset is not an integer or out of range"
 _NOT_TYPE: Final = "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
 
@@ -30,19 +31,20 @@ def setbit(c: Context, key: bytes, offset: bytes, bit: bytes) -> Reply:
     place = _offset(offset)
     if bit not in (b"0", b"1"):
         raise RedisError("ERR bit is not an integer or out of range")
-    value = _extended(c.string(key) or b"", place + 1)
-    mask = 128 >> place % 8
-    old = bool(value[place // 8] & mask)
-    value[place // 8] = value[place // 8] | mask if bit == b"1" else value[place // 8] & ~mask
-    c.update(key, bytes(value))
-    return int(old)
+    stored = c.string(key) or b""
+    value, at, mask = _extended(stored, place + 1), place // 8, 128 >> place % 8
+    byte = value[at] | mask if bit == b"1" else value[at] & ~mask
+    if byte != value[at] or len(value) > len(stored):  # else, as in Redis, there is no event, and WATCH sees no change
+        view = memoryview(value)
+        c.update(key, b"".join((view[:at], bytes([byte]), view[at + 1 :])))
+    return int(bool(value[at] & mask))
 
 
-def _extended(value: bytes, bits: int) -> bytearray:
-    """Return a copy of the string, padded with zeros to at least `bits` bits. Raises RedisError above the limit."""
+def _extended(value: bytes, bits: int) -> bytes:
+    """Return the string, padded with zeros to at least `bits` bits. Raises RedisError above the limit."""
     length = (bits + 7) // 8
     check_string(length)
-    return bytearray(value.ljust(length, b"\0"))
+    return value.ljust(length, b"\0")
 
 
 def _offset(text: bytes) -> int:
@@ -62,7 +64,14 @@ def bitcount(c: Context, key: bytes, *words: bytes) -> Reply:
     first, last = _bit_range(value, start, stop, unit)
     if first > last or stop < start < 0:
         return 0
-    return _bits(value, first, last + 1 - first).bit_count()
+    before, after = value[first // 8] >> 8 - first % 8, value[last // 8] & 127 >> last % 8
+    return _ones(value, first // 8, last // 8 + 1) - before.bit_count() - after.bit_count()
+
+
+def _ones(value: bytes, start: int, stop: int) -> int:
+    """Count the set bits in the bytes [start, stop). A block of zeros costs only a comparison."""
+    blocks = (value[at : min(at + len(_ZEROS), stop)] for at in range(start, stop, len(_ZEROS)))
+    return sum(int.from_bytes(block, "little").bit_count() for block in blocks if block != _ZEROS)
 
 
 def _bits(value: bytes | bytearray, first: int, count: int) -> int:
@@ -163,7 +172,8 @@ class _Field(NamedTuple):
 def bitfield(c: Context, key: bytes, *words: bytes) -> Reply:
     """BITFIELD key [GET type offset | [OVERFLOW WRAP | SAT | FAIL] SET | INCRBY type offset value ...]"""
     fields, stored = _fields(words), c.string(key) or b""
-    value = _extended(stored, max([one.offset + one.bits for one in fields if one.operation != "GET"], default=0))
+    ends = [one.offset + one.bits for one in fields if one.operation != "GET"]
+    value = bytearray(_extended(stored, max(ends, default=0)))
     results: list[Reply] = []
     for operation, is_signed, bits, offset, operand, overflow in fields:
         old = _bits(value, offset, bits)

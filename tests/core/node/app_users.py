@@ -15,6 +15,7 @@ from zkv.core.shard.commands import MAJORITY, Put, ReadGroup, Reason, ScanGroup,
 from zkv.core.shard.grants.reservations import Reserve
 from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_layout import unpack_row
+from zkv.core.shard.key_tallies import TallyKeys, TallyPinned
 from zkv.core.shard.read_views import messages as views
 from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shard.stamped_reads import StampedScan
@@ -103,6 +104,8 @@ def range_reads(nodes: AppNodes, start: bytes, end: bytes) -> list[Group]:
         views.ScanPinned(*HEAD, 7, NodeId(nodes.first), start, end, 10, True),
         nodes.batch(check),
         WaitForChange(*HEAD, (check,)),
+        TallyKeys(*HEAD, False, start, end, b"", 1, False, 9, b"", False),
+        TallyPinned(*HEAD, 7, NodeId(nodes.first), start, end, 10, True, 9, None),
         ScanJobs(*HEAD, False, start, end, b"", 1, False),
         StampedScan(*HEAD, False, start, end, b"", 1, False, False),
         Reserve(*HEAD, 1, 1, (), (), ((start, end),)),

@@ -9,7 +9,6 @@ from tests.core.shard.shards import Shard
 from zkv.core.node.stats.request_sampler import REMEMBERED_INTERVALS, RequestSampler
 from zkv.core.node.stats.size_histogram import SizeHistogram
 from zkv.core.shard.atomic_batch import AtomicBatch
-from zkv.core.shard.commands import Page
 
 QUEUE, PAGE, ORDERS, USERS = b"1111.a.q.mail/", b"1111.a.r.page/", b"1111000000000000/", b"1111ffffffffffff/"
 OTHER_QUEUE, OTHER_ORDERS = b"2222.b.q.mail/", b"2222000000000000/"
@@ -74,7 +73,7 @@ def test_writes_are_reported_apart_from_reads() -> None:
 def test_scans_are_split_between_their_pages(pages: list[list[bytes]], expected: bytes) -> None:
     machine, asked = Shard().machine, RequestSampler()
     for keys in pages * 1_000:
-        asked.scanned(SHARD, Page(1, tuple((key, 1, b"") for key in keys), False, b""), machine)
+        asked.scanned(SHARD, keys, machine.partition)
     asked.look({SHARD: 1})
     assert asked.split_key(SHARD, "t", b"", ())[1] == expected
 

@@ -44,6 +44,7 @@ from zkv.core.shard.grants.reservations import (
 from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
+from zkv.core.shard.key_tallies import TallyKeys, TallyPinned
 from zkv.core.shard.large_values.read_groups import (
     ReadCauses,
     ReadHeaderChanges,
@@ -204,6 +205,8 @@ GROUP_REQUESTS += [
     (RenewLease(*GROUP, ID), READERS),
     (RenewWithHits(*GROUP, ID, ()), READERS),
     (StampedRead(*GROUP, False, (b"k",), True), READERS),
+    (TallyKeys(*GROUP, False, b"", b"", b"", 1, False, 1, None, False), READERS),
+    (TallyPinned(*GROUP, 1, NODE, b"", b"", 1, False, 1, None), READERS),
     (ScanJobs(*GROUP, False, b"", b"", b"", 1, False), READERS),
     (StampedScan(*GROUP, False, b"", b"", b"", 1, False, True), READERS),
     (StampedReserve(*GROUP, 1, 0, (b"k",), (), (), (b"l",)), READERS),

@@ -5,7 +5,7 @@ from msgspec import structs
 
 from tests.core.shard.batches import apply, apply_entry, batch, value
 from tests.core.shard.shards import Shard
-from zkv.core.node.read_service import read_page
+from zkv.core.node.scan_pages import read_page
 from zkv.core.shard.atomic_apply import atomic_group_bytes
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,

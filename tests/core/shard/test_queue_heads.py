@@ -10,7 +10,7 @@ from zkv import limits
 from zkv.core.apps.queues.rows import QueueRows, Record
 from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.formats.queues import LEASE
-from zkv.core.node.read_service import read_page
+from zkv.core.node.scan_pages import read_page
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard import queue_heads, records, task_heads
 from zkv.core.shard.commands import MAJORITY, Delete, Operation, Put, ScanGroup, WriteGroup

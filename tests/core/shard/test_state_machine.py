@@ -5,7 +5,7 @@ import pytest
 
 from tests.core.shard.shards import ALICE, BOB, MEMBERSHIP, Shard
 from zkv import limits
-from zkv.core.node.read_service import read_page
+from zkv.core.node.scan_pages import read_page
 from zkv.core.raft.messages import EntryKind, Member
 from zkv.core.shard import records
 from zkv.core.shard.atomic_apply import write_bytes

@@ -3,6 +3,7 @@
 import asyncio
 from bisect import bisect_left
 
+from zkv.core.client.key_tallies import Tally
 from zkv.core.formats.redis import REDIS_HEADER_BYTES, is_redis_string, is_same_redis_slot
 from zkv.core.protocol.quotas import Quota
 from zkv.core.shard.atomic_batch import PutLarge, PutWithTtl
@@ -176,6 +177,10 @@ class MemoryRows:
         found = heads[max(first, stop - limit) : stop][::-1] if reverse else heads[first : min(first + limit, stop)]
         self.listed += len(found)
         return found, None if stop - first <= limit else found[-1][0] + (b"" if reverse else b"\0")
+
+    async def selected_rows(self, database, start, end, part, limit):
+        found, position = await self.metadata_rows(database, start, end, limit)
+        return Tally(len(found), 0, [(key, 0, row) for key, row in found if part in key], position)
 
     async def names(self, database, names=ALL_NAMES):
         heads = self._heads(database)

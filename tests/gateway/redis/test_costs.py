@@ -310,6 +310,7 @@ def test_long_work_gives_other_clients_their_turns(redis, loop, monkeypatch, wor
     for one in ["MULTI", *["DBSIZE"] * 100] if words == "EXEC" else ():
         redis(one)
     seconds = count()
+    monkeypatch.setattr("zkv.gateway.redis.server.sessions.database_commands._MATCHED_AT_ONCE", 1)
     monkeypatch.setattr(machine, "monotonic_s", lambda: next(seconds) / 100)
     task, turns = redis.start(*words.split()), 0
 

@@ -16,10 +16,11 @@ from zkv.ids import NodeId, ShardId
 class Route:
     """The connection for a shard's requests, with the timeout of a first attempt."""
 
-    __slots__ = ("address", "attempt_ms", "forwarding")
+    __slots__ = ("address", "attempt_ms", "endpoint", "forwarding")
 
     def __init__(self, endpoint: Endpoint, target: RequestTarget) -> None:
         self.address: Final = target.address
+        self.endpoint: Final = endpoint  # only for its protocol, which the node can state later
         self.forwarding: Final = target.forwarding
         self.attempt_ms: Final = attempt_ms(endpoint.reply_ms, 0)
 

@@ -50,6 +50,8 @@ class ScanWindow(NamedTuple):
     enough: int = 0  # see ScanKeys
     garbage_at_ms: int = 0  # see ScanGarbage
     task_tag: bytes = b""  # see ScanJobs
+    passed_max: int = 0  # `most` of TallyKeys; 0: the request is no tally
+    name_part: bytes | None = None  # see TallyKeys
 
 
 class ScanPage(NamedTuple):

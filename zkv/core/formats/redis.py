@@ -10,7 +10,8 @@ import msgspec
 from zkv.core.formats.layout import Layout, Weight
 
 _DATABASE: Final = re.compile(r"redis-(\d|1[0-5])")
-_KIND_AT: Final = 5  # in a key, after the hash slot
+REDIS_KIND_AT: Final = 5  # in a key, after the hash slot
+REDIS_PAGE: Final = 112  # the kind "p"
 _KEY_OR_PAGE: Final = re.compile(rb"[0-3][0-9a-f]{3}/[hp]")
 _COLLECTIONS: Final = b"lhezx"  # the first byte of the metadata row
 REDIS_HEADER_BYTES: Final = 9  # of a metadata row: the type and the time of expiry
@@ -33,13 +34,13 @@ class RedisLayout(Layout):
         super().__init__(has_dependents=True, has_queues=True)
 
     def is_dependent(self, key: bytes) -> bool:
-        return key.startswith(b"p", _KIND_AT)
+        return key.startswith(b"p", REDIS_KIND_AT)
 
     def dependents(self, key: bytes, value: bytes) -> bytes:
         if not _is_redis_collection(key, value):
             return b""
         generation = value[_GENERATION_AT : _GENERATION_AT + value[_GENERATION_AT - 1]]
-        slot = generation[_GENERATION_BYTES:] or key[:_KIND_AT]
+        slot = generation[_GENERATION_BYTES:] or key[:REDIS_KIND_AT]
         return slot + b"p" + generation[:_GENERATION_BYTES]
 
     def is_owner(self, key: bytes) -> bool:
@@ -49,10 +50,10 @@ class RedisLayout(Layout):
         return sum([paged for _, paged in _redis_lists(key, value)])
 
     def is_bookkeeping(self, key: bytes, value: bytes) -> bool:
-        return key.startswith(b"v", _KIND_AT) or self.is_marker(key, value)  # the first: keyspace events
+        return key.startswith(b"v", REDIS_KIND_AT) or self.is_marker(key, value)  # the first: keyspace events
 
     def is_marker(self, key: bytes, value: bytes) -> bool:
-        return len(value) == REDIS_HEADER_BYTES and value[:1] == b"w" and key.startswith(b"h", _KIND_AT)
+        return len(value) == REDIS_HEADER_BYTES and value[:1] == b"w" and key.startswith(b"h", REDIS_KIND_AT)
 
     def weight(self, key: bytes, value: bytes) -> Weight:
         """Weigh a Redis row. Keyspace events weigh nothing, because each commit replaces those of its slot.
@@ -73,11 +74,11 @@ class RedisLayout(Layout):
         return Weight(size - bookkeeping - roots, bookkeeping)
 
     def is_temporary(self, key: bytes) -> bool:
-        return key[_KIND_AT:] == b"r"  # the copy of a popped element
+        return key[REDIS_KIND_AT:] == b"r"  # the copy of a popped element
 
 
 def _is_redis_collection(key: bytes, value: bytes) -> bool:
-    is_metadata = key.startswith(b"h", _KIND_AT) and value[:1] in _COLLECTIONS
+    is_metadata = key.startswith(b"h", REDIS_KIND_AT) and value[:1] in _COLLECTIONS
     return is_metadata and value.startswith(_WITH_PAGES, _GENERATION_AT - 2)
 
 
@@ -110,12 +111,12 @@ def is_redis_key(key: bytes, first: bytes) -> bool:
 
     `first` is the first byte of the row's value.
     """
-    return key.startswith(b"h", _KIND_AT) and first != b"w"
+    return key.startswith(b"h", REDIS_KIND_AT) and first != b"w"
 
 
 def are_redis_metadata(keys: Iterable[bytes], prefix_bytes: int) -> bool:
     """Whether all these rows of a Redis database are metadata rows. Each key has a prefix of this length."""
-    kind = slice(prefix_bytes + _KIND_AT, prefix_bytes + _KIND_AT + 1)
+    kind = slice(prefix_bytes + REDIS_KIND_AT, prefix_bytes + REDIS_KIND_AT + 1)
     return {key[kind] for key in keys} == {b"h"}
 
 
@@ -140,7 +141,7 @@ def is_divisible(keys: Sequence[bytes]) -> bool:
 
 def is_redis_string(key: bytes, first: bytes) -> bool:
     """Whether a row of a Redis database is the metadata row of a string. `first` is the first byte of its value."""
-    return key.startswith(b"h", _KIND_AT) and first == b"s"
+    return key.startswith(b"h", REDIS_KIND_AT) and first == b"s"
 
 
 def can_leave_redis_garbage(key: bytes, value: bytes) -> bool:
@@ -153,18 +154,18 @@ def can_leave_redis_garbage(key: bytes, value: bytes) -> bool:
 
 def redis_pages_of(key: bytes) -> bytes:
     """If this row of a Redis database is a page, return the key prefix of all pages of its value. Otherwise b""."""
-    size = _KIND_AT + 1 + _GENERATION_BYTES
-    return key[:size] if key.startswith(b"p", _KIND_AT) else b""
+    size = REDIS_KIND_AT + 1 + _GENERATION_BYTES
+    return key[:size] if key.startswith(b"p", REDIS_KIND_AT) else b""
 
 
 def after_redis_pages(key: bytes) -> bytes:
     """The lowest key above all pages of the hash slot of a page; b"": the row is no page."""
-    return key[:_KIND_AT] + b"q" if key.startswith(b"p", _KIND_AT) else b""
+    return key[:REDIS_KIND_AT] + b"q" if key.startswith(b"p", REDIS_KIND_AT) else b""
 
 
 def is_same_redis_slot(key: bytes, other: bytes) -> bool:
     """Whether two rows of a Redis database are in the same hash slot."""
-    return key[:_KIND_AT] == other[:_KIND_AT]
+    return key[:REDIS_KIND_AT] == other[:REDIS_KIND_AT]
 
 
 def is_redis_database(table: str) -> bool:

@@ -4,7 +4,7 @@ A request waits until its reply or its deadline. After the deadline, its log ent
 """
 
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from msgspec import structs
@@ -14,6 +14,7 @@ from zkv.core.message import Message
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.multiraft.turn_state import Effects
 from zkv.core.node.times.node_clock import NodeClock
+from zkv.core.protocol.features import KEY_TALLIES
 from zkv.core.protocol.frames import (
     Forward,
     ForwardReply,
@@ -27,6 +28,7 @@ from zkv.core.protocol.frames import (
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import ReadTicket
 from zkv.core.shard.commands import Result, WriteGroup
+from zkv.core.shard.key_tallies import TallyKeys, TallyPinned, as_scan
 from zkv.core.shard.request_groups import Group, GroupReply, ReadingGroup, WritingGroup, entry_bytes
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.resolution import must_wait
@@ -80,6 +82,14 @@ def _for_leader(plain: Forward, user: str, clock: NodeClock) -> Forward:
     if read_time is not None:
         return TimedForward(plain.origin, plain.map_version, plain.groups, user, clock.highest, read_time)
     return UserForward(plain.origin, plain.map_version, plain.groups, user) if user else plain
+
+
+def replace_unknown(forwards: dict[NodeId, dict[bytes, list[Group]]], protocol_of: Callable[[NodeId], int]) -> None:
+    """Replace the tallies that are forwarded to a node without KEY_TALLIES by ordinary scans."""
+    for node, by_origin in forwards.items():
+        if protocol_of(node) < KEY_TALLIES.since:
+            for groups in by_origin.values():
+                groups[:] = [as_scan(one) if isinstance(one, TallyKeys | TallyPinned) else one for one in groups]
 
 
 def add_to_peers(

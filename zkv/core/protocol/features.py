@@ -57,6 +57,10 @@ CUTS_UNASKED: Final = Feature(10, "the cut of a key group without the coordinato
 # Clients before it rename between databases without the row of a departure. Delete `unrecorded_moves`.
 COLLECTION_HISTORY: Final = Feature(10, "watching the collections of tenants, and reports")
 
+# Nodes before it get an ordinary scan in place of TallyKeys and TallyPinned. Delete `as_scan`, and what `tally_of` does
+# with an ordinary page.
+KEY_TALLIES: Final = Feature(10, "counts and selections of keys at the nodes")
+
 
 def older_node(feature: Feature) -> str:
     """Return why a request is not served while the cluster has a process with a protocol before `feature.since`."""

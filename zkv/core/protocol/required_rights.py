@@ -45,6 +45,7 @@ from zkv.core.shard.grants.reservations import (
 from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
+from zkv.core.shard.key_tallies import TallyKeys, TallyPinned
 from zkv.core.shard.large_values import read_groups as large
 from zkv.core.shard.read_views import spares
 from zkv.core.shard.read_views.messages import (
@@ -161,6 +162,8 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     ReadKeys: Right.READ,
     StampedRead: Right.READ,
     ScanJobs: Right.READ,
+    TallyKeys: Right.READ,
+    TallyPinned: Right.READ,
     StampedScan: Right.READ,
     WaitForChange: Right.READ,
     WaitInLine: Right.WRITE,  # it delays those behind it

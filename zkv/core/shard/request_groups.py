@@ -48,6 +48,7 @@ from zkv.core.shard.grants.reservations import (
 from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
+from zkv.core.shard.key_tallies import TallyKeys, TallyPinned
 from zkv.core.shard.large_values.read_groups import HeaderReads, ReadPiece, SnapshotHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, SnapshotReply
 from zkv.core.shard.read_views.spares import Digest, SpareGroup, StatePinned
@@ -62,12 +63,12 @@ from zkv.core.shard.stamped_reads import (
 from zkv.core.shard.waiting.messages import Changed, WaitForChange, WaitInLine
 
 WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
-_Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage | ScanJobs | StampedScan
+_Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage | ScanJobs | StampedScan | TallyKeys
 _Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead | StampedRead
 _OfChanges = ReadChanges | BeginChanges | ReadTimedChanges | ReadSelectedChanges
 ReadingGroup = _Reads | _Scans | WaitForChange | WaitInLine | _OfChanges | HeaderReads
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites | PinChanges | PinChangesAndClock  # for the leader of the shard
-_OfPins = PinnedGroup | SnapshotHeaders | SpareGroup
+_OfPins = PinnedGroup | SnapshotHeaders | SpareGroup | TallyPinned
 ReservationGroup = Reserve | StampedReserve | EndReservation | RenewReservation | CompareAgeClock
 _OfCaches = RenewLease | RenewWithHits | ReleaseGrants
 Group = LeaderGroup | _OfPins | _OfCaches | ReservationGroup

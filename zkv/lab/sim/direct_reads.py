@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Final
 
+from zkv.core.client.key_tallies import tally_of
 from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin
 from zkv.core.client.transactions.snapshot_requests import DirectRequest, PinnedWindow, TableReader
@@ -34,6 +35,7 @@ def compare_direct_reads(snapshot: OpenSnapshot, table: str, rng: Random, pause_
             start, end = [rng.choice([b"", rng.choice([b"", *rows])]) for _ in range(2)]
             inside = [rows[key] for key in sorted(rows, reverse=reverse) if start <= key and (not end or key < end)]
             yield from _expect(snapshot, pin, PinnedWindow(start, end, rng.randrange(1, _KEYS), reverse), inside)
+            yield from _expect_tally(snapshot, pin, PinnedWindow(start, end, 1, reverse, 3), len(inside))
 
 
 def read_directly(snapshot: OpenSnapshot, pin: ShardPin, wanted: list[bytes] | PinnedWindow) -> Steps[list[Found]]:
@@ -56,3 +58,9 @@ def _expect(
     rows = yield from read_directly(snapshot, pin, wanted)
     if rows != expected:
         raise InvariantViolation(f"a direct read of {wanted} has returned {rows}, but the pages have {expected}")
+
+
+def _expect_tally(snapshot: OpenSnapshot, pin: ShardPin, wanted: PinnedWindow, expected: int) -> Steps[None]:
+    rows = yield from read_directly(snapshot, pin, wanted)
+    if (found := sum([tally_of([row], None, None).passed for row in rows])) != expected:
+        raise InvariantViolation(f"a tally of {wanted} has counted {found} rows, but the pages have {expected}")

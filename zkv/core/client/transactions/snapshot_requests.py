@@ -9,6 +9,7 @@ from zkv.core.client.request import Request
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin, ShardPosition
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import FLAGS_AT, ROW_HEADER_BYTES, VERSION_BYTES, unpack_row_with_ttl
+from zkv.core.shard.key_tallies import TallyPinned
 from zkv.core.shard.large_values.rows import value_of
 from zkv.core.shard.read_views.messages import (
     ChangesAndClockPinned,
@@ -116,12 +117,14 @@ class PageRequest(Request[EntryPage]):
 
 
 class PinnedWindow(NamedTuple):
-    """The arguments of ScanPinned."""
+    """The arguments of ScanPinned, or with `most` those of TallyPinned."""
 
     start: bytes
     end: bytes
     limit: int
     reverse: bool
+    most: int = 0
+    name_part: bytes | None = None
 
 
 class DirectRequest(Request[PinnedPage]):
@@ -140,7 +143,7 @@ class DirectRequest(Request[PinnedPage]):
         common = (number, self.pin.info.shard, self.pin.info.range_version, budget_ms, self.snapshot, node)
         if isinstance(self.wanted, list):
             return ReadPinned(*common, tuple(self.wanted))
-        return ScanPinned(*common, *self.wanted)
+        return TallyPinned(*common, *self.wanted) if self.wanted.most else ScanPinned(*common, *self.wanted[:4])
 
 
 class CloseRequest(Request[None]):

@@ -2,11 +2,13 @@
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 from itertools import chain
 from operator import gt, lt
 from typing import Final
 
 from zkv import limits
+from zkv.core.node.key_tallies import PassedRows
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard.expiry.visibility import ExpiryFilter
 from zkv.core.shard.key_layout import (
@@ -22,6 +24,7 @@ from zkv.core.shard.key_layout import (
     unpack_row_with_ttl,
     with_expiry,
 )
+from zkv.core.shard.key_tallies import TallyPinned
 from zkv.core.shard.large_values.messages import StoredValue, size_of
 from zkv.core.shard.large_values.rows import PADDED_BYTES, has_header, is_piece, pieces_around, value_of, with_flags
 from zkv.core.shard.read_views.messages import DirectRead, PinnedPage, ReadPinned, ScanPinned
@@ -132,6 +135,12 @@ class PinnedShard:
             low = resume = borders[-1]
         elif borders:
             high = resume = borders[0]
+        if isinstance(group, TallyPinned):
+            passed = PassedRows(group, 0)
+            passed.read(partial(self._between, reverse=group.reverse), low, high)
+            passed.leave_out_gone(self._shows, flags_show_ttls=not self.has_old_records)
+            rows = passed.reply_rows(self._user)
+            return PinnedPage(group.id, rows, passed.resume or resume), passed.size
         found: list[tuple[bytes, bytes]] = []
         size, limit, bytes_max = 0, group.limit, limits.SCAN_PAGE_BYTES_MAX
         for row in self._between(low, high, reverse=group.reverse):
@@ -220,6 +229,9 @@ class PinnedShard:
             if len(rows) == rows_max or size >= bytes_max:
                 return tuple(rows), True
         return tuple(rows), False
+
+    def _shows(self, key: bytes, stored: bytes) -> bool:
+        return self._with_ttl(key, stored) is not None
 
     def _with_ttl(self, key: bytes, stored: bytes) -> bytes | None:
         """The row with its remaining time, which is at least 1 ms. None: it is gone."""

@@ -7,9 +7,9 @@ of one size would always be sampled at the same position. The random numbers hav
 sampling changes no other random decision.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.formats.redis import is_divisible
@@ -21,13 +21,14 @@ from zkv.core.shard.atomic_batch import (
     AtomicOperation,
     CheckRange,
 )
-from zkv.core.shard.commands import Page, ReadGroup, ScanGroup, WriteGroup
+from zkv.core.shard.commands import ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.request_groups import LeaderGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.key_groups import unit_start
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import ShardId
 
+R = TypeVar("R")
 _SampledGroup = WriteGroup | AtomicGroup | ReadGroup | ScanGroup
 SAMPLE_INTERVAL: Final = 32  # mean number of operations for each sampled one
 REMEMBERED_INTERVALS: Final = 300  # ten minutes of reports
@@ -74,18 +75,17 @@ class RequestSampler:
         else:
             self._left = 1  # it waits or pauses, so the next request group is sampled
 
-    def scanned(self, shard: ShardId, page: Page, machine: ShardStateMachine) -> None:
-        """Count the rows of a page that the leader has read."""
-        rows, partition = page.rows, machine.partition
+    def scanned(self, shard: ShardId, rows: Sequence[R], key_of: Callable[[R], bytes]) -> None:
+        """Count the rows that the leader has read for a scan or a tally. `key_of` gives their partition keys."""
         count = len(rows) // SCANNED_ROWS
         self.counts[shard] = self.counts.get(shard, 0) + count
         self._left -= count
         if self._left > 0:
             return
         lot = self.samples.lot(shard)
-        lowest, highest = sorted([partition(rows[0][0]), partition(rows[-1][0])])
+        lowest, highest = sorted([key_of(rows[0]), key_of(rows[-1])])
         while (place := self._next_place(lot, count)) >= 0:
-            lot.add(partition(rows[place * SCANNED_ROWS][0]), lowest, highest, READ, READ)
+            lot.add(key_of(rows[place * SCANNED_ROWS]), lowest, highest, READ, READ)
 
     def proposed(self, shard: ShardId, size: int) -> None:
         """Count a log entry of writes with so many bytes."""

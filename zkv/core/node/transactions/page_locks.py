@@ -6,6 +6,7 @@ from zkv.core.formats.queues import is_in_section
 from zkv.core.shard.commands import Page, ScanGroup
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ScanKeys
+from zkv.core.shard.key_tallies import TallyKeys
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import TransactionId
 
@@ -17,7 +18,12 @@ def with_holders(machine: ShardStateMachine, group: ScanGroup, page: Page) -> tu
     a worker would wait for a moment at which no transaction adds a job, which may never come.
     """
     holders = machine.transactions.read_holders(covered(group, page))
-    if not holders or group.reverse or type(group) in (CountKeys, ScanKeys) or not is_in_section(group.start):
+    if (
+        not holders
+        or group.reverse
+        or type(group) in (CountKeys, ScanKeys, TallyKeys)
+        or not is_in_section(group.start)
+    ):
         return page, holders
     locked = machine.transactions.first_written(holders, group.start)
     rows = tuple([row for row in page.rows if machine.partition(row[0]) < locked])

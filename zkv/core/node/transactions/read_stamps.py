@@ -12,6 +12,7 @@ from zkv.core.node.transactions.page_locks import covered
 from zkv.core.shard.commands import Page
 from zkv.core.shard.grants.reservations import Reserved
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES, VERSION_BYTES
+from zkv.core.shard.key_tallies import TallyKeys
 from zkv.core.shard.recent_deletions import RecentDeletions
 from zkv.core.shard.stamped_reads import (
     StampedPage,
@@ -41,7 +42,7 @@ def stamped_values(
 
 
 def stamped_page(
-    host: Host, machine: ShardStateMachine, group: StampedScan, page: Page, *, hides_expired: bool
+    host: Host, machine: ShardStateMachine, group: StampedScan | TallyKeys, page: Page, *, hides_expired: bool
 ) -> StampedPage:
     """Return the reply for a page that was just read from the engine."""
     stamp = None
@@ -49,7 +50,8 @@ def stamped_page(
         deletions, span = _deletions_of(host, machine), covered(group, page)
         since = machine.counter + 1 if hides_expired else deletions.last_in(span.start, span.end)
         stamp = deletions.stamp(machine.counter, since)
-    rows = page.rows if group.has_values else tuple([(key, version, b"") for key, version, _ in page.rows])
+    has_values = isinstance(group, TallyKeys) or group.has_values
+    rows = page.rows if has_values else tuple([(key, version, b"") for key, version, _ in page.rows])
     return StampedPage(page.id, rows, page.more, page.resume, -1, stamp)
 
 

@@ -52,6 +52,7 @@ FIRST_PAGE_ROWS = 100  # A page has this many rows while the number or the size 
 PAGE_BYTES = 16 * 1024 * 1024  # The documents of one page use this much memory.
 READ_ROWS = limits.BATCH_OPERATIONS_MAX  # keys of one read
 READ_BYTES = 1024 * 1024  # what a read of several documents should return
+TALLIED_SKIP_MIN = 300  # The nodes do a skip from this size on. A shorter one is faster without a further request.
 RANGES_AT_ONCE = 16  # One round trip reads this many ranges of an index.
 CELL_ROWS = 24  # entries of one scan for `$near`; a cell with more is divided
 # A query reads at most this many ranges of one index. With more, it reads wider ranges and filters the documents.

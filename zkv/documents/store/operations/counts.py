@@ -17,6 +17,7 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.index_statistics import index_sizes
 from zkv.documents.store.planning.hints import is_id_hint
 from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.reading.entry_tallies import can_count, count_entries
 from zkv.documents.store.reading.expired_entries import expired_ids, leave_out_expired
 from zkv.documents.store.reading.form_matches import matches_of
 from zkv.documents.store.reading.query_execution import Matches, Query
@@ -103,6 +104,7 @@ def _count_entries(state: StoreState, matches: Matches, most: int | None, opened
     expiry = (yield from read_expiry(state, opened.collection)) if can_expire(state, opened.collection) else None
     read = partial(_entries_in, state, plan, opened, most, expiry)
     found = yield from at_one_moment(state, opened, read, lambda found: found is not None, guard=matches.guard(opened))
+    opened.is_confirmed = False  # so the count begins again if the index has become multikey
     yield from opened.check()
     matches.keys_counted = opened.keys_examined
     return found
@@ -118,6 +120,8 @@ def _entries_in(
             return None
     elif opened.collection.placement and len(opened.buckets) > 1 and not state.is_at_one_moment:
         yield from count_moves(opened.collection)  # so the check notices a document that both of its rounds miss
+    if can_count(state, opened, plan):
+        return (yield from count_entries(state, opened, plan, most))
     sources = plan._replace(is_sorted=False).entries(opened, state.run_all)
     return max((yield from state.run_all([source.count(most) for source in sources])))  # they count together
 

@@ -12,10 +12,11 @@ from zkv.documents.store.sources.combined_source import SortKey
 class Progress:
     """Remembers the matches that a query has already passed on, so that a new plan can skip them.
 
-    `sort_key` is the order of the query, or None.
+    `sort_key` is the order of the query, or None. Without `knows_all`, the nodes have skipped unnamed matches.
     """
 
-    def __init__(self, sort_key: SortKey | None) -> None:
+    def __init__(self, sort_key: SortKey | None, *, knows_all: bool = True) -> None:
+        self.knows_all = knows_all
         self._sort_key = sort_key
         self._passed: set[bytes] = set()
         self._last: Stored | None = None
@@ -25,7 +26,7 @@ class Progress:
     @property
     def can_resume(self) -> bool:
         """Whether a contest may still switch the plan, which ends after CONTEST_ROWS_MAX matches."""
-        return len(self._passed) <= limits.CONTEST_ROWS_MAX
+        return self.knows_all and len(self._passed) <= limits.CONTEST_ROWS_MAX
 
     def resume(self) -> None:
         """Record that another plan takes over, and reads from its own start."""

@@ -38,6 +38,7 @@ from zkv.documents.store.planning.plan_comparison import Contest, Goal
 from zkv.documents.store.planning.shapes import plans_by_shape
 from zkv.documents.store.planning.target_buckets import target_buckets
 from zkv.documents.store.planning.text_plans import no_text_index, with_scores
+from zkv.documents.store.reading.entry_tallies import can_skip, skip_entries
 from zkv.documents.store.reading.expired_entries import begin_expiry, live_documents
 from zkv.documents.store.reading.index_gain import Counts, IndexGain, report_slow
 from zkv.documents.store.reading.intercepted_requests import with_requests
@@ -46,6 +47,7 @@ from zkv.documents.store.reading.plan_switches import Progress
 from zkv.documents.store.reading.query import Query as Query
 from zkv.documents.store.reading.read_consistency import Guarded, at_one_moment
 from zkv.documents.store.reading.replaced_indexes import reopened
+from zkv.documents.store.reading.result_entries import result_entries, skip_ids
 from zkv.documents.store.reading.sampling import Sampler
 from zkv.documents.store.reading.sorting import SortedDocuments
 from zkv.documents.store.reading.transaction_scans import searching
@@ -405,7 +407,7 @@ class Matches:
             self._contest.begin_again()
             self._progress = Progress(self._sort_key)
 
-    def _begin_plan(self, opened: OpenCollection) -> None:
+    def _begin_plan(self, opened: OpenCollection, rest: Plan | None = None) -> None:
         assert self.plan is not None
         indexes = self.plan.indexes
         for index in indexes:
@@ -416,24 +418,17 @@ class Matches:
             opened.buckets, opened.found_in = self.buckets, {}
         recent = self._state.entries if self._wants_one else None
         opened.indexes, opened.is_paged = indexes, self._query.skip > 0 or self._query.limit > 1
+        plan, after = rest or self.plan, self._query.after
         if self._query.skip or self._query.needs_only_ids:
-            self._entries, recent = self._result_entries(opened), None
-        after = self._query.after
-        plan = self.plan if after is None else from_position(self.plan, self._query.sort, after)
+            # A move or a change of the plan needs the sort key of the last result.
+            are_bare = self._query.needs_only_ids and self._contest is None and len(self.buckets) <= 1
+            run_all, has_sort, recent = self._state.run_all, self._sort_key is not None, None
+            self._entries = result_entries(opened, plan, run_all, has_sort=has_sort, needs_only_ids=are_bare)
+        plan = plan if after is None else from_position(plan, self._query.sort, after)
         self._source = plan.source(opened, self._sort_key, self._state.run_all, recent, self._entries)
         if len(self.buckets) > 1 and self.plan.ids is None and not self._state.is_on_snapshot:
             order = self._sort_key if self.plan.is_sorted else None
             self._source = MovesSource(opened, self.plan, self._source, order, self._is_match)
-
-    def _result_entries(self, opened: OpenCollection) -> Sequence[IndexSource]:
-        """Create the plan's sources of entries if these list the results. Otherwise there are none."""
-        assert self.plan is not None
-        if not self.plan.lists_results(has_sort=self._sort_key is not None):
-            return ()
-        entries = self.plan.merged_entries(opened, self._state.run_all)
-        for source in entries:  # a move or a change of the plan needs the sort key of the last result
-            source.needs_only_ids = self._query.needs_only_ids and self._contest is None and len(self.buckets) <= 1
-        return entries
 
     def _skip_entries(self, wanted: int) -> Steps[bool]:
         """Skip the matches of one page of index entries without reading them. Returns False if that is not possible."""
@@ -441,19 +436,16 @@ class Matches:
         if source is None or not self._is_repeatable:
             self._entries = ()  # `_source` can hold back documents from now on, and no entry may pass these
             return False
-        opened, contest = self._opened, self._contest
+        opened, contest, plan = self._opened, self._contest, self.plan
         assert opened is not None
-        opened.is_confirmed = False  # so the read begins again if the index becomes multikey meanwhile
-        before = opened.keys_examined
-        rows = min(wanted, limits.PAGE_ROWS, wanted if contest is None else contest.page_rows)
-        if isinstance(self._source, MovesSource):
-            yield from self._source.begin()
-        passed = yield from source.skip(self._skip, rows)
+        assert plan is not None
+        if can_skip(self._state, opened, plan, self._query, self._skip, wanted):
+            rest = yield from skip_entries(opened, plan, self._skip)
+            self._begin_plan(opened, rest)
+            self._skip, self._progress = 0, Progress(self._sort_key, knows_all=False)
+            return True
+        passed = yield from skip_ids(opened, source, self._source, contest, self._skip, wanted)
         self._skip -= len(passed)
-        if isinstance(self._source, MovesSource):
-            self._source.met.update(passed)
-        if contest is not None:  # its probes also count a document for each match
-            contest.add_page(len(passed), opened.keys_examined - before, len(passed))
         self._progress = self._progress or Progress(self._sort_key)
         self._progress.add_skipped(passed)
         return True
@@ -519,6 +511,8 @@ class Matches:
                 yield from opened.check()
             return (yield from self._page(self._needed(wanted)))
         except DroppedIndex:
+            if self._progress is not None and not self._progress.knows_all:
+                raise
             self._opened = yield from reopened(self._state.catalogue, opened, self._plan_again)
             return []
 

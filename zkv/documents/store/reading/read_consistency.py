@@ -19,6 +19,7 @@ from itertools import repeat
 from operator import attrgetter, itemgetter
 from typing import Any, Final, TypeVar, cast
 
+from zkv.core.client.key_tallies import Tally, tally_request
 from zkv.core.client.request import READ, SCAN, KeyRequest, Request
 from zkv.core.client.scan import ScanPage, ScanRow, ScanWindow
 from zkv.core.client.steps import Together
@@ -68,7 +69,7 @@ def at_one_moment(
 ) -> Steps[T]:
     """Run `read`, and repeat it until all its requests show one moment. Returns its result.
 
-    `read` must be repeatable, and must read one collection by `requests.read_rows` and `scan_page`.
+    `read` must be repeatable, and must read one collection by `requests.read_rows`, `scan_page` and tallies.
     `needs_check` can accept a result without a check. With `may_mix`, only a small read is checked and no snapshot is
     taken, so the result can mix several moments.
 
@@ -276,7 +277,9 @@ class _Record:
             self._later.append((wanted, _versions_in(answer)))
         else:
             self._answers.setdefault(wanted, answer)
-        if isinstance(wanted, ScanWindow):
+        if type(answer) is Tally:
+            self._scanned += answer.passed
+        elif isinstance(wanted, ScanWindow):
             self._scanned += len(answer.rows)
             self._bytes += sum(map(len, map(itemgetter(2), answer.rows)))
         else:
@@ -312,6 +315,8 @@ def _are_as_old(answer: dict[bytes, Any], prefix: bytes, newest: int) -> bool:
 
 def _versions_in(answer: Any) -> object:
     """Reduce an answer to a small value that changes whenever one of its rows changes."""
+    if isinstance(answer, Tally):
+        return answer
     if isinstance(answer, ScanPage):
         return answer.position, len(answer.rows), max([row[1] for row in answer.rows], default=0)
     return {key: row.version for key, row in answer.items() if row is not None}
@@ -354,5 +359,7 @@ def request_for(wanted: Wanted) -> Request[Any]:
     """Build a new request for the keys of a read, or for the page of a scan."""
     if not isinstance(wanted, ScanWindow):
         return requests.read_rows(wanted)
+    if wanted.passed_max:
+        return tally_request(TABLE, wanted)
     start, end, _, limit, reverse, position, *_ = wanted
     return requests.scan_page(start, end, limit=limit, reverse=reverse, position=position)

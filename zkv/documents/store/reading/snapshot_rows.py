@@ -71,7 +71,7 @@ class SnapshotRows:
         assert window.start.startswith(self._prefix)
         low, high = bounds(window, Partitioner.RANGE)
         pin = self._pins[(bisect_left(self._starts, high) if window.reverse else bisect_right(self._starts, low)) - 1]
-        wanted = PinnedWindow(low, high, window.limit, window.reverse)
+        wanted = PinnedWindow(low, high, window.limit, window.reverse, window.passed_max)
         found: PinnedPage = yield DirectRequest(self._snapshot.number, pin, wanted)
         while found.resume and not found.rows:  # the node has passed many deleted rows
             wanted = wanted._replace(end=found.resume) if window.reverse else wanted._replace(start=found.resume)

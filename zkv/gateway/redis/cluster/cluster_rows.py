@@ -14,6 +14,7 @@ from zkv.client.runners import run_async
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.key_counts import count_keys
+from zkv.core.client.key_tallies import Tally
 from zkv.core.client.request import LINEARIZABLE, ONLY_KEYS, WRITE, CommitRequest, KeyRequest, ReplyInfo
 from zkv.core.client.several_shards import SeveralShards
 from zkv.core.client.transactions.change_waits import wait_for_row
@@ -60,6 +61,7 @@ from zkv.gateway.redis.model.tables import (
     create_used,
     has_table,
     scan_metadata,
+    select_keys,
     table_name,
     unused_checks,
 )
@@ -213,6 +215,10 @@ class ClusterRows:
         return await scan_metadata(
             self._client, table_name(database), start, end, limit, reverse=reverse, enough=enough
         )
+
+    async def selected_rows(self, database: int, start: bytes, end: bytes, part: bytes, limit: int) -> Tally:
+        """Let a node select metadata rows of a range with one request; see Rows.selected_rows."""
+        return await select_keys(self._client, table_name(database), start, end, part, limit)
 
     async def names(self, database: int, names: Names) -> list[tuple[bytes, str]]:
         """Return (name, type) of the keys of `names` that exist at one moment; none if there is no table."""

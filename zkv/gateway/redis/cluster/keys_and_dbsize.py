@@ -1,12 +1,13 @@
 """Lists the keys of a database for KEYS and counts them for DBSIZE, and decides when that shows one moment."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 
 from zkv.budget import Charge
 from zkv.client.aio import AsyncClient
+from zkv.core.client.scan import ScanRow
 from zkv.errors import NoSuchTable
-from zkv.gateway.redis.cluster.snapshot_reads import range_of_snapshot
+from zkv.gateway.redis.cluster.snapshot_reads import selected_of_snapshot
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.key_names import ALL_NAMES, Names
 from zkv.gateway.redis.model.loaded_names import NAME_BYTES
@@ -17,10 +18,15 @@ from zkv.gateway.redis.protocol import limits
 
 async def list_names(client: AsyncClient, rows: Rows, database: int, names: Names) -> list[tuple[bytes, str]]:
     """Return the names and types of keys, as they were at one moment."""
-    charge, now_ms = Charge(), r.now_ms()
+    charge, now_ms, found = Charge(), r.now_ms(), list[tuple[bytes, str]]()
     try:
-        found = (r.name_of(key, row, now_ms) async for key, row in _metadata_at_once(client, rows, database, names))
-        return [_counted(one, charge) async for one in found if one and one[0].startswith(names.prefix)]
+        async for step in _metadata_at_once(client, rows, database, names):
+            some = [
+                one for key, _, row in step if (one := r.name_of(key, row, now_ms)) and one[0].startswith(names.prefix)
+            ]
+            charge.require(charge.size + sum([NAME_BYTES + len(name) for name, _ in some]))
+            found += some
+        return found
     except NoSuchTable:
         return []
     finally:
@@ -33,8 +39,8 @@ async def dbsize(client: AsyncClient, rows: Rows, database: int) -> int:
         return count
     count, now_ms = 0, r.now_ms()
     with suppress(NoSuchTable):
-        async for key, row in _metadata_at_once(client, rows, database, ALL_NAMES):
-            count += r.name_of(key, row, now_ms) is not None
+        async for step in _metadata_at_once(client, rows, database, ALL_NAMES):
+            count += sum([r.name_of(key, row, now_ms) is not None for key, _, row in step])
         return count
     return 0
 
@@ -48,21 +54,15 @@ async def large_count(rows: Rows, database: int) -> int | None:
 
 async def _metadata_at_once(
     client: AsyncClient, rows: Rows, database: int, names: Names
-) -> AsyncIterator[tuple[bytes, bytes]]:
+) -> AsyncIterator[Sequence[ScanRow]]:
     """Yield the rows of `names` at one moment, and perhaps others. If one request is not enough, use a snapshot."""
     if not names.slots:
         return
     table, start, end = table_name(database), names.start_in(names.slots[0]), names.end_in(names.slots[-1])
-    metadata_rows, position = await rows.metadata_rows(database, start, end, limits.SCAN_ROWS_MAX)
-    if position is None:
-        for metadata in metadata_rows:
-            yield metadata
+    first = await rows.selected_rows(database, start, end, names.row_key_part, limits.SCAN_ROWS_MAX)
+    if first.position is None:
+        yield first.rows
         return
     async with client.snapshot(table, timeout_s=limits.REQUEST_S) as snapshot:
-        async for metadata in range_of_snapshot(client, snapshot.contents, table, start, end):
-            yield metadata
-
-
-def _counted(name: tuple[bytes, str], charge: Charge) -> tuple[bytes, str]:
-    charge.require(charge.size + NAME_BYTES + len(name[0]))
-    return name
+        async for step in selected_of_snapshot(client, snapshot.contents, table, start, end, names.row_key_part):
+            yield step

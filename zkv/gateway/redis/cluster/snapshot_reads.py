@@ -4,13 +4,16 @@ from collections.abc import AsyncIterator, Collection, Sequence
 
 from zkv.budget import Charge
 from zkv.client.aio import AsyncClient
+from zkv.core.client.key_tallies import tally_of
+from zkv.core.client.scan import ScanRow
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
-from zkv.core.client.transactions.snapshot_requests import SnapshotEntry, TableReader
+from zkv.core.client.transactions.snapshot_requests import DirectRequest, PinnedWindow, SnapshotEntry, TableReader
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.model.row_store import RowAddress, RowsByAddress, StoredRow, stored_row
 from zkv.gateway.redis.model.tables import table_name
 from zkv.gateway.redis.model.used_rows import ROW_BYTES
 from zkv.gateway.redis.protocol import limits
+from zkv.limits import TALLY_ROWS_MAX
 
 
 async def keys_of_snapshot(
@@ -41,16 +44,17 @@ async def keys_of_snapshot(
     return rows
 
 
-async def range_of_snapshot(
-    client: AsyncClient, snapshot: OpenSnapshot, table: str, start: bytes, end: bytes
-) -> AsyncIterator[tuple[bytes, bytes]]:
-    """Yield the keys and values of the rows from `start` to before `end`."""
-    for place, (info, _) in enumerate(snapshot.tables[table][1]):
-        if info.start >= end or b"" < info.end <= start:
-            continue
-        async for key, row in _entries(client, TableReader(snapshot, table, place, headers=True), end[: r.SLOT_BYTES]):
-            if start <= key < end:
-                yield key, row.value
+async def selected_of_snapshot(
+    client: AsyncClient, snapshot: OpenSnapshot, table: str, start: bytes, end: bytes, part: bytes
+) -> AsyncIterator[Sequence[ScanRow]]:
+    """Yield, step by step, the metadata rows from `start` to before `end` whose keys contain `part`."""
+    for pin in snapshot.tables[table][1]:
+        position, stop = max(start, pin.info.start), min(end, pin.info.end or end)
+        while position < stop:
+            window = PinnedWindow(position, stop, limits.SCAN_ROWS_MAX, False, TALLY_ROWS_MAX, part)
+            page = await client.ask(DirectRequest(snapshot.number, pin, window), timeout_s=limits.REQUEST_S)
+            position = page.resume or stop
+            yield tally_of(page.rows, None, part).rows
 
 
 async def _entries(

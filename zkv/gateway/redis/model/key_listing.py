@@ -14,6 +14,7 @@ from zkv.gateway.redis.model.key_names import ListedKey, Names
 from zkv.gateway.redis.model.row_store import Rows
 from zkv.gateway.redis.protocol import limits
 
+_new_tuple: Final = tuple.__new__  # takes half the time of the constructor of a NamedTuple
 _FIRST_ROWS: Final = 32  # the rows of a search's first request; each further request asks for twice as many
 
 
@@ -69,7 +70,7 @@ class KeyListing:
 def listed_keys(rows: Iterable[tuple[bytes, bytes]]) -> list[ListedKey]:
     """Convert (row key, metadata row) pairs to listed keys. Markers and keys that have expired get an empty `kind`."""
     now_ms = r.now_ms()
-    return [ListedKey(key, r.kind_of(row, now_ms)) for key, row in rows]
+    return [_new_tuple(ListedKey, (key, r.kind_of(row, now_ms))) for key, row in rows]
 
 
 async def list_keys(

@@ -3,6 +3,7 @@
 from bisect import bisect
 from typing import Final, NamedTuple
 
+from zkv.core.shard.key_tallies import NAME_PART_BYTES_MAX
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.gateway.redis.model import rows as r
 from zkv.gateway.redis.protocol.patterns import Glob
@@ -21,10 +22,17 @@ class ListedKey(NamedTuple):
 
 
 class Names(NamedTuple):
-    """A set of key names: those that begin with `prefix` and belong to one of `slots`."""
+    """A set of key names: those that begin with `prefix`, belong to one of `slots`, and contain `part`."""
 
     prefix: bytes = b""
     slots: range = range(r.SLOTS)
+    part: bytes = b""
+
+    @property
+    def row_key_part(self) -> bytes:
+        """Some bytes that the row keys of all these names contain. The nodes leave out other keys."""
+        is_prefix = len(self.prefix) >= len(self.part)
+        return (r.metadata_prefix(b"/") + self.prefix if is_prefix else self.part)[-NAME_PART_BYTES_MAX:]
 
     def start_in(self, slot: int) -> bytes:
         """The lowest row key of these names in a slot."""
@@ -48,7 +56,7 @@ class Names(NamedTuple):
 
     def within(self, slots: range) -> "Names":
         """Restrict these names to a range of slots."""
-        return Names(self.prefix, range(max(self.slots.start, slots.start), min(self.slots.stop, slots.stop)))
+        return self._replace(slots=range(max(self.slots.start, slots.start), min(self.slots.stop, slots.stop)))
 
     def in_slot(self, slot: int) -> "Names":
         """Restrict these names to one slot."""
@@ -63,6 +71,7 @@ def names_for(pattern: Glob) -> Names:
 
     The caller must still match each name against the pattern.
     """
-    names = Names(pattern.prefix[: r.KEY_BYTES_MAX])
+    part = b"" if pattern.longest_literal == pattern.prefix else pattern.longest_literal
+    names = Names(pattern.prefix[: r.KEY_BYTES_MAX], part=part)
     has_one_slot = pattern.is_literal or r.hash_tag(pattern.prefix) is not None
     return names.in_slot(r.slot_of(pattern.prefix)) if has_one_slot else names

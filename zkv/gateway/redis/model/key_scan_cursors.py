@@ -12,17 +12,19 @@ replies also grow slowly with the number of keys that were returned from the slo
 of a cursor is gone.
 """
 
+from bisect import bisect_left
 from collections.abc import Sequence
 from hashlib import blake2b
 from typing import Final
 
 from zkv.core.formats.redis import is_same_redis_slot
 from zkv.gateway.redis.model import rows as r
-from zkv.gateway.redis.model.key_listing import KeyListing, last_row_key, list_keys
+from zkv.gateway.redis.model.key_listing import KeyListing, last_row_key, list_keys, listed_keys
 from zkv.gateway.redis.model.key_names import ALL_NAMES, ListedKey, Names
 from zkv.gateway.redis.model.row_store import Rows
 from zkv.gateway.redis.model.scan_places import LATEST, KeyPage, Place
 from zkv.gateway.redis.protocol import limits
+from zkv.limits import TALLY_ROWS_MAX
 from zkv.net import machine
 
 # The least keys of a reply, by the number of setbacks; after one more, a reply has the rest of the slot.
@@ -34,11 +36,37 @@ _SAMPLED: Final = -2  # in place of a cursor: where the last sample of a slot ha
 
 async def next_keys(rows: Rows, database: int, cursor: int, names: Names, count: int) -> KeyPage:
     """Read about `count` keys from a cursor on, for one reply of SCAN."""
+    is_selective = (names.prefix or names.part) and len(names.slots) > 1
+    if is_selective and cursor < r.SLOTS and (page := await _whole_slots(rows, database, cursor, names, count)):
+        return page
     place = await find_place(rows, database, cursor, names)
     listed = await list_keys(rows, database, names, place.row_key, keys_needed(place, count), _reply_keys(place, count))
     page = cut_page(listed, place, names, count)
     rows.places.returned(database, page)
     return page
+
+
+async def _whole_slots(rows: Rows, database: int, slot: int, names: Names, count: int) -> KeyPage | None:
+    """Let the nodes select the keys of a reply, from the start of a slot to that of a later one.
+
+    They pass `count` rows, but at least one step's, unless they find `count` keys before. Returns None if they stop
+    within the first slot.
+    """
+    position, end = names.first_from(r.slot_prefix(slot)), names.end_in(names.slots[-1])
+    count, passed, found = min(count, limits.SCAN_KEYS), 0, list[tuple[bytes, bytes]]()
+    first = None if position is None else names.slot_from(position)
+    while position is not None and len(found) < count and passed < max(count, TALLY_ROWS_MAX):
+        limit = min(count - len(found) + 1, limits.SCAN_ROWS_MAX)  # the last key's slot is read again
+        step = await rows.selected_rows(database, position, end, names.row_key_part, limit)
+        found += [(key, row) for key, _, row in step.rows]
+        passed, position = passed + step.passed, step.position and names.first_from(step.position)
+    following = None if position is None else names.slot_from(position)
+    if following is None:
+        return KeyPage(listed_keys(found))
+    if following == first:
+        return None
+    start = r.slot_prefix(following)
+    return KeyPage(listed_keys(found[: bisect_left(found, (start,))]), following, Place(start))
 
 
 def keys_needed(place: Place, count: int) -> int:

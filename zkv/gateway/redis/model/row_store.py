@@ -3,6 +3,7 @@
 from collections.abc import Container, Mapping, Sequence
 from typing import Final, NamedTuple, Protocol
 
+from zkv.core.client.key_tallies import Tally
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.atomic_batch import AtomicOperation
@@ -121,6 +122,12 @@ class Rows(Protocol):
 
         With `enough`, the read can end at the first row of a new hash slot after that many rows. The second result is
         the row key at which the range continues, also if no row was found. It is None at the end of the range.
+        """
+
+    async def selected_rows(self, database: int, start: bytes, end: bytes, part: bytes, limit: int) -> Tally:
+        """Pass some rows from the start of a range, and return up to `limit` metadata rows whose keys contain `part`.
+
+        The result shows one moment, and can have other metadata rows too.
         """
 
     async def names(self, database: int, names: Names) -> list[tuple[bytes, str]]:

@@ -8,9 +8,11 @@ never deleted. A flush that has found no table requires that there is no mark (r
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import suppress
+from operator import itemgetter
 from typing import Final
 
 from zkv.client.aio import AsyncClient
+from zkv.core.client.key_tallies import Tally, tally_request, tally_window
 from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.request import LINEARIZABLE, SCAN, KeyRequest
 from zkv.core.client.scan import Scan, ScanPage, ScanWindow, encode_cursor
@@ -21,6 +23,7 @@ from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.errors import AccessDeniedError, NoSuchTable, ZkvError
 from zkv.gateway.redis.model.rows import is_metadata
 from zkv.gateway.redis.protocol import limits
+from zkv.limits import TALLY_ROWS_MAX
 from zkv.monitoring import gateways
 
 DATABASES: Final = 16
@@ -120,6 +123,15 @@ async def scan_metadata(
     return [(key, row) for key, _, row in rows if is_metadata(key)], position
 
 
+async def select_keys(client: AsyncClient, table: str, start: bytes, end: bytes, part: bytes, limit: int) -> Tally:
+    """Let a node select metadata rows with one request: see Rows.selected_rows. A missing table has no rows."""
+    window = tally_window(start, end, TALLY_ROWS_MAX)._replace(limit=limit, name_part=part)
+    try:
+        return await client.ask(tally_request(table, window), timeout_s=limits.REQUEST_S)
+    except NoSuchTable:
+        return Tally(0, 0, (), None)
+
+
 async def read_window(
     client: AsyncClient, table: str, window: ScanWindow
 ) -> tuple[list[tuple[bytes, int, bytes]], bytes | None]:
@@ -130,6 +142,8 @@ async def read_window(
         page = await client.ask(with_headers(request), timeout_s=limits.REQUEST_S)
     except NoSuchTable:
         return [], None
+    if LargeValue not in map(type, map(itemgetter(2), page.rows)):  # the usual case, for speed
+        return list(page.rows), page.position
     return [(key, version, first_bytes(value)) for key, version, value in page.rows], page.position
 
 

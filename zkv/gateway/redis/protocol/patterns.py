@@ -5,9 +5,10 @@ fits, which leaves the most room for the others. So a match never goes back.
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
-from typing import Final
+from itertools import groupby
+from typing import Final, cast
 
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import above_limit
@@ -28,6 +29,8 @@ class _Part:
         literals = [piece for piece in pieces if isinstance(piece, bytes)]
         self.text = b"".join(literals)
         self.prefix = b"".join(literals[: next((at for at, one in enumerate(pieces) if isinstance(one, str)), None)])
+        runs = [b"".join(cast(Iterable[bytes], run)) for kind, run in groupby(pieces, type) if kind is bytes]
+        self.longest_literal = max(runs, key=len, default=b"")
         self.length = len(self.text) + len(pieces) - len(literals)
         self.regex: re.Pattern[bytes] | None = None
         if self.length > len(self.text):
@@ -47,14 +50,15 @@ class _Part:
 class Glob:
     """A compiled pattern.
 
-    All names that it matches begin with `prefix`, and with `is_literal` it matches only the prefix itself. `cost`
-    estimates the worst time of a match, in multiples of a simple test of a prefix.
+    All names that it matches begin with `prefix`, and with `is_literal` it matches only the prefix itself. They also
+    contain `longest_literal`. `cost` estimates the worst time of a match, in multiples of a simple test of a prefix.
     """
 
     def __init__(self, parts: Sequence[_Part]) -> None:
         self._first, self._middle = parts[0], parts[1:-1]
         self._last = parts[-1] if len(parts) > 1 else None
         self.prefix, self.is_literal = parts[0].prefix, len(parts) == 1 and parts[0].regex is None
+        self.longest_literal = max([part.longest_literal for part in parts], key=len)
         self._length = sum([part.length for part in parts])
         self._is_prefix = len(parts) == 2 and self._length == len(self.prefix)
         widest = max([part.length for part in self._middle if part.regex is not None], default=0)

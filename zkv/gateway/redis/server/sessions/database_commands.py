@@ -4,13 +4,16 @@ from zkv.gateway.redis.commands.keyless import check_flush_mode
 from zkv.gateway.redis.commands.random_members_and_scans import scan_options
 from zkv.gateway.redis.commands.required_rights import ANY_USER
 from zkv.gateway.redis.model.key_names import ALL_NAMES, names_for
+from zkv.gateway.redis.model.rows import SLOT_BYTES
 from zkv.gateway.redis.model.tables import DATABASES
-from zkv.gateway.redis.protocol.patterns import compile_glob
+from zkv.gateway.redis.protocol.patterns import Glob, compile_glob
 from zkv.gateway.redis.protocol.replies import OK, SYNTAX_ERROR, RedisError, Reply
 from zkv.gateway.redis.protocol.time_slices import in_time_slices
 from zkv.gateway.redis.server.sessions.registry import Words, outside_transactions, session_command
 from zkv.gateway.redis.server.sessions.session import Session
 from zkv.net import machine
+
+_MATCHED_AT_ONCE = 256
 
 
 @outside_transactions("scan")
@@ -18,14 +21,23 @@ async def _scan(session: Session, words: Words) -> Reply:
     options = scan_options(words[0], words[1:], has_type=True)
     wanted = names_for(options.pattern).within(session.mode.slots)
     page = await session.databases.scan(session.database, options.cursor, wanted, options.length)
-    return [b"%d" % page.cursor, [one.name async for one in in_time_slices(page.listed) if options.selects(one)]]
+    names = [key[SLOT_BYTES + 1 :] for key, kind in page.listed if kind and options.kind in ("", kind)]
+    return [b"%d" % page.cursor, await _matching(options.pattern, names)]
 
 
 @outside_transactions("keys")
 async def _keys(session: Session, words: Words) -> Reply:
     pattern = compile_glob(words[0])
     found = await session.databases.names(session.database, names_for(pattern).within(session.mode.slots))
-    return [key async for key, _ in in_time_slices(found) if pattern.fullmatch(key)]
+    return await _matching(pattern, [key for key, _ in found])
+
+
+async def _matching(pattern: Glob, names: list[bytes]) -> list[bytes]:
+    """Return the names that match. Other tasks can run after each group, which is smaller for a costly pattern."""
+    found, size = list[bytes](), max(1, _MATCHED_AT_ONCE // pattern.cost)
+    async for start in in_time_slices(range(0, len(names), size)):
+        found += filter(pattern.fullmatch, names[start : start + size])
+    return found
 
 
 @outside_transactions("randomkey")

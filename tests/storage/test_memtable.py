@@ -296,3 +296,14 @@ def test_row_cache_stays_bounded_under_writes_without_reads(value: bytes | None)
     assert len(cached) <= 2 * 100
     assert len(cached) * len(value or b"") <= 2 * MEMTABLE_BYTES
     assert [rows.get(key) for key in keys] == [value] * len(keys)
+
+
+def test_small_memtables_do_not_push_rows_out_of_the_cache() -> None:
+    """A node that is idle between its batches writes a small memtable after each."""
+    rows = Memtable(MemoryEngine(), InlineExecutor(), generation_rows=100)
+    assert rows.get(b"tenant") is None
+    for batch in range(19):
+        rows.apply({b"%d/%d" % (batch, number): b"order" for number in range(5)})
+        while rows.run_background_work(idle=True):
+            pass
+        assert rows.not_in_memory([b"tenant", b"0/0"]) == []

@@ -20,6 +20,7 @@ from zkv.core.shard.read_views import messages as views
 from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shard.stamped_reads import StampedScan
 from zkv.core.shard.transactions.records import CommitShard
+from zkv.core.shard.ttl_scan import ScanWithTtls
 from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.core.shardmap.creation_options import with_options
 from zkv.core.shardmap.messages import MapSnapshot
@@ -106,6 +107,7 @@ def range_reads(nodes: AppNodes, start: bytes, end: bytes) -> list[Group]:
         WaitForChange(*HEAD, (check,)),
         TallyKeys(*HEAD, False, start, end, b"", 1, False, 9, b"", False),
         TallyPinned(*HEAD, 7, NodeId(nodes.first), start, end, 10, True, 9, None),
+        ScanWithTtls(*HEAD, False, start, end, b"", 1, False),
         ScanJobs(*HEAD, False, start, end, b"", 1, False),
         StampedScan(*HEAD, False, start, end, b"", 1, False, False),
         Reserve(*HEAD, 1, 1, (), (), ((start, end),)),

@@ -67,6 +67,7 @@ from zkv.core.shard.read_views.messages import (
 )
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.stamped_reads import StampedRead, StampedReserve, StampedScan
+from zkv.core.shard.ttl_scan import ScanWithTtls
 from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import NodeId, ShardId, TableId
@@ -207,6 +208,7 @@ GROUP_REQUESTS += [
     (StampedRead(*GROUP, False, (b"k",), True), READERS),
     (TallyKeys(*GROUP, False, b"", b"", b"", 1, False, 1, None, False), READERS),
     (TallyPinned(*GROUP, 1, NODE, b"", b"", 1, False, 1, None), READERS),
+    (ScanWithTtls(*GROUP, False, b"", b"", b"", 1, False), READERS),
     (ScanJobs(*GROUP, False, b"", b"", b"", 1, False), READERS),
     (StampedScan(*GROUP, False, b"", b"", b"", 1, False, True), READERS),
     (StampedReserve(*GROUP, 1, 0, (b"k",), (), (), (b"l",)), READERS),

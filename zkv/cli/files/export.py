@@ -15,8 +15,9 @@ from zkv.cli.file_progress import counted, progress, writing, writing_with_seeks
 from zkv.cli.files.import_documents import TenantOption, collection_of, require_documents_for
 from zkv.cli.files.import_rows import TIMEOUT_S, FileFormat, is_workbook, row_format
 from zkv.cli.render import note
+from zkv.client.future import ResultFuture
 from zkv.core.client.request import READ, WITH_TTL, KeyRequest
-from zkv.core.client.scan import Scan
+from zkv.core.client.scan import Scan, ScanPage
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.formats.queues import LEASE
 from zkv.core.shard.commands import OPERATION_BYTES
@@ -172,23 +173,27 @@ def _export_rdb(path: str, address: str, timeout_s: float) -> None:
 def _rows(client: zkv.Client, table: str, prefix: bytes | None, *, with_ttls: bool) -> Iterator[_Row]:
     """Yield the rows of a table. The nodes read the next page while the caller writes the current one."""
     scan = Scan(table, prefix=prefix, headers=True)
-    pending = client.ask(request) if (request := scan.next_request()) is not None else None
-    rows: Iterable[_Row] = ()
+
+    def ask() -> tuple[int, ResultFuture[ScanPage]] | None:
+        request = scan.next_request(wants_ttls=with_ttls)
+        return None if request is None else (int(time.time() * 1_000), client.ask(request))
+
+    pending = ask()
     while pending is not None:
-        page = pending.result()
+        asked_ms, page = pending[0], pending[1].result()
         scan.add_page(page)
-        pending = client.ask(request) if (request := scan.next_request()) is not None else None
+        pending = ask()
         found = [row for row in page.rows if table != apps.TABLE or not _is_transient(row[0])]
-        if with_ttls and found:
-            earlier, rows = rows, _with_expiry(client, table, [key for key, _, _ in found])
-        else:
-            earlier, rows = rows, [_Row(key, value) for key, _, value in found]
-        yield from earlier
-    yield from rows
+        if with_ttls and found and page.ttls_ms is None:
+            yield from _read_again(client, table, [key for key, _, _ in found])
+            continue
+        # A TTL counts from before the request, so that no row gets a later time than it has.
+        times = {key: asked_ms + ttl_ms for key, ttl_ms in (page.ttls_ms or {}).items()}
+        yield from [_Row(key, value, times.get(key)) for key, _, value in found]
 
 
-def _with_expiry(client: zkv.Client, table: str, keys: list[bytes]) -> Iterator[_Row]:
-    """A page has no TTLs, so this begins to read its rows again. No row gets a later time than it has."""
+def _read_again(client: zkv.Client, table: str, keys: list[bytes]) -> Iterator[_Row]:
+    """Read the rows of a page with their TTLs, for a node without SCANNED_TTLS."""
     asked_ms = int(time.time() * 1_000)
     request: KeyRequest[dict[bytes, bytes | None]]
     request = KeyRequest(
@@ -201,16 +206,11 @@ def _with_expiry(client: zkv.Client, table: str, keys: list[bytes]) -> Iterator[
         single=False,
     )
     request.keeps_headers = True
-    pending = client.ask(request)
-
-    def rows() -> Iterator[_Row]:
-        stored = pending.result()
-        for key in keys:
-            if (raw := stored[key]) is not None:
-                row, left_ms = unpack_row_with_ttl(raw)
-                yield _Row(key, value_of(raw, row.value), None if left_ms is None else asked_ms + left_ms)
-
-    return rows()
+    stored = client.ask(request).result()
+    for key in keys:
+        if (raw := stored[key]) is not None:
+            row, left_ms = unpack_row_with_ttl(raw)
+            yield _Row(key, value_of(raw, row.value), None if left_ms is None else asked_ms + left_ms)
 
 
 def _permanent(row: _Row) -> _Row:

@@ -15,6 +15,7 @@ from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.steps import Steps
 from zkv.core.shard.commands import OPERATION_BYTES, Page
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.ttl_scan import NO_TTL, PageWithTtls
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import after_prefix, partition_key
 from zkv.errors import InvalidRequest, TooLarge, ZkvError
@@ -52,14 +53,19 @@ class ScanWindow(NamedTuple):
     task_tag: bytes = b""  # see ScanJobs
     passed_max: int = 0  # `most` of TallyKeys; 0: the request is no tally
     name_part: bytes | None = None  # see TallyKeys
+    wants_ttls: bool = False  # see ScanWithTtls
 
 
 class ScanPage(NamedTuple):
-    """Rows in scan order. `position`: where the next page starts; None: this is the last page."""
+    """Rows in scan order. `position`: where the next page starts; None: this is the last page.
+
+    `ttls_ms` has the remaining time of each row with a TTL, by its key. It is None if the reply does not show TTLs.
+    """
 
     rows: tuple[ScanRow, ...]
     position: bytes | None
     partitioner: Partitioner
+    ttls_ms: dict[bytes, int] | None = None
 
 
 def bounds(window: ScanWindow, partitioner: Partitioner) -> tuple[bytes, bytes]:
@@ -102,6 +108,14 @@ def page_of(window: ScanWindow, page: Page, info: ShardDescriptor, partitioner: 
 
     In a hash table, this also drops the rows outside the scan's start and end, and those beyond its limit.
     """
+    found = _rows_of(window, page, info, partitioner)
+    if not isinstance(page, PageWithTtls):
+        return found
+    ttls_ms = {row[0]: ttl_ms for ttl_ms, row in zip(page.ttls_ms, page.rows, strict=False) if ttl_ms != NO_TTL}
+    return ScanPage(found.rows, found.position, partitioner, ttls_ms)
+
+
+def _rows_of(window: ScanWindow, page: Page, info: ShardDescriptor, partitioner: Partitioner) -> ScanPage:
     low, high = bounds(window, partitioner)
     rows = cast(tuple[ScanRow, ...], page.rows)  # with a LargeValue only for a request that keeps headers
     if _filters_rows(window, partitioner):
@@ -177,13 +191,13 @@ class Scan:
         """
         return None if self._exhausted else encode_cursor(self._returned, reverse=self._reverse)
 
-    def next_request(self) -> KeyRequest[ScanPage] | None:
+    def next_request(self, *, wants_ttls: bool = False) -> KeyRequest[ScanPage] | None:
         """The request for the page after the last one that arrived; None if that was the last."""
         if self._finished:
             return None
         most = self._page_size
         limit = most if self._unrequested is None else min(most, self._unrequested)
-        window = ScanWindow(*self._bounds, limit, self._reverse, self._position, most)
+        window = ScanWindow(*self._bounds, limit, self._reverse, self._position, most, wants_ttls=wants_ttls)
         size = sum(map(len, self._bounds)) + OPERATION_BYTES
         request: KeyRequest[ScanPage] = KeyRequest(SCAN, self._table, self._level, (window,), _unchanged, size)
         request.keeps_headers = self._headers

@@ -14,7 +14,7 @@ from zkv.core.message import Message
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.multiraft.turn_state import Effects
 from zkv.core.node.times.node_clock import NodeClock
-from zkv.core.protocol.features import KEY_TALLIES
+from zkv.core.protocol.features import KEY_TALLIES, SCANNED_TTLS
 from zkv.core.protocol.frames import (
     Forward,
     ForwardReply,
@@ -32,6 +32,7 @@ from zkv.core.shard.key_tallies import TallyKeys, TallyPinned, as_scan
 from zkv.core.shard.request_groups import Group, GroupReply, ReadingGroup, WritingGroup, entry_bytes
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.resolution import must_wait
+from zkv.core.shard.ttl_scan import ScanWithTtls, without_ttls
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId
 
@@ -85,11 +86,14 @@ def _for_leader(plain: Forward, user: str, clock: NodeClock) -> Forward:
 
 
 def replace_unknown(forwards: dict[NodeId, dict[bytes, list[Group]]], protocol_of: Callable[[NodeId], int]) -> None:
-    """Replace the tallies that are forwarded to a node without KEY_TALLIES by ordinary scans."""
+    """Replace the forwarded requests that their node cannot decode by ordinary scans."""
     for node, by_origin in forwards.items():
         if protocol_of(node) < KEY_TALLIES.since:
             for groups in by_origin.values():
                 groups[:] = [as_scan(one) if isinstance(one, TallyKeys | TallyPinned) else one for one in groups]
+        if protocol_of(node) < SCANNED_TTLS.since:
+            for groups in by_origin.values():
+                groups[:] = [without_ttls(one) if isinstance(one, ScanWithTtls) else one for one in groups]
 
 
 def add_to_peers(

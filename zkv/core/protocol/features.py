@@ -61,6 +61,9 @@ COLLECTION_HISTORY: Final = Feature(10, "watching the collections of tenants, an
 # with an ordinary page.
 KEY_TALLIES: Final = Feature(10, "counts and selections of keys at the nodes")
 
+# Nodes before it get an ordinary scan in place of ScanWithTtls. Delete `without_ttls`, and the export's second read.
+SCANNED_TTLS: Final = Feature(10, "the TTLs of rows in the page of a scan")
+
 
 def older_node(feature: Feature) -> str:
     """Return why a request is not served while the cluster has a process with a protocol before `feature.since`."""

@@ -64,6 +64,7 @@ from zkv.core.shard.stamped_reads import (
     StampedReserve,
     StampedScan,
 )
+from zkv.core.shard.ttl_scan import ScanWithTtls
 from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
 from zkv.core.shardmap.messages import Partitioner
 
@@ -162,6 +163,7 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     ReadKeys: Right.READ,
     StampedRead: Right.READ,
     ScanJobs: Right.READ,
+    ScanWithTtls: Right.READ,
     TallyKeys: Right.READ,
     TallyPinned: Right.READ,
     StampedScan: Right.READ,

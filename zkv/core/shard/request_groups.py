@@ -60,10 +60,11 @@ from zkv.core.shard.stamped_reads import (
     StampedScan,
     StampedValues,
 )
+from zkv.core.shard.ttl_scan import PageWithTtls, ScanWithTtls
 from zkv.core.shard.waiting.messages import Changed, WaitForChange, WaitInLine
 
 WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
-_Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage | ScanJobs | StampedScan | TallyKeys
+_Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage | ScanJobs | ScanWithTtls | StampedScan | TallyKeys
 _Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead | StampedRead
 _OfChanges = ReadChanges | BeginChanges | ReadTimedChanges | ReadSelectedChanges
 ReadingGroup = _Reads | _Scans | WaitForChange | WaitInLine | _OfChanges | HeaderReads
@@ -76,7 +77,8 @@ _Changes = Changes | ChangesBegun | CausedChanges | TimedChanges | SelectedChang
 _OfGrants = Granted | Renewed | WantsHits | Invalidate | Reserved | AgeClock
 PinReply = SnapshotReply | StatePinned | Digest
 _Stamped = StampedValues | StampedPage | StampedReserved
-GroupReply = Written | TimedWritten | Values | Page | _Stamped | Changed | _Changes | PinReply | Rejected | _OfGrants
+_Rows = Values | Page | PageWithTtls
+GroupReply = Written | TimedWritten | _Rows | _Stamped | Changed | _Changes | PinReply | Rejected | _OfGrants
 
 
 def entry_bytes(group: WritingGroup) -> int:

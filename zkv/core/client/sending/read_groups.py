@@ -2,7 +2,7 @@
 
 from zkv.core.client.request import ONLY_KEYS, STAMPED, WITH_TTL, ReplyInfo
 from zkv.core.client.scan import ScanWindow, bounds, rows_asked
-from zkv.core.protocol.features import KEY_TALLIES
+from zkv.core.protocol.features import KEY_TALLIES, SCANNED_TTLS
 from zkv.core.shard.commands import Page, Values
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.job_scan import ScanJobs
@@ -12,6 +12,7 @@ from zkv.core.shard.key_tallies import TallyKeys, as_scan
 from zkv.core.shard.large_values.read_groups import ReadHeaders, ReadHeadersWithTtl, ScanHeaders
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.stamped_reads import StampedPage, StampedRead, StampedScan, StampedValues
+from zkv.core.shard.ttl_scan import ScanWithTtls
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import ShardId
 
@@ -38,6 +39,8 @@ def scan_group(head: Head, window: ScanWindow, partitioner: Partitioner, level: 
         return StampedScan(*head, *rows, level == STAMPED)
     if window.only_keys:
         return ScanKeys(*head, *rows, window.enough)
+    if window.wants_ttls and protocol >= SCANNED_TTLS.since:
+        return ScanWithTtls(*head, *rows)
     if window.task_tag:
         return ScanJobs(*head, *rows, window.task_tag)
     if window.garbage_at_ms:

@@ -28,9 +28,10 @@ class ExpiryFilter:
 
     `next_ms` and `next_key`: the first of the shown rows that expires after `clock_ms`.
     `held_key`: a shown row that has expired, and that only a lock keeps. `has_hidden`: a row was gone.
+    `shown`: if the caller sets it, it gets the expiry time of each shown row that has one.
     """
 
-    __slots__ = ("_keeps_row", "_old", "clock_ms", "has_hidden", "held_key", "next_key", "next_ms")
+    __slots__ = ("_keeps_row", "_old", "clock_ms", "has_hidden", "held_key", "next_key", "next_ms", "shown")
 
     def __init__(self, clock_ms: int, old: Mapping[bytes, int], keeps_row: Callable[[bytes], bool]) -> None:
         self.clock_ms = clock_ms
@@ -38,6 +39,7 @@ class ExpiryFilter:
         self.next_ms = NEVER_MS
         self.next_key = b""
         self.held_key: bytes | None = None
+        self.shown: dict[bytes, int] | None = None
         self._old = old
         self._keeps_row = keeps_row
 
@@ -60,9 +62,10 @@ class ExpiryFilter:
                 self.has_hidden = True
                 return False
             self.held_key = key
-            return True
-        if expires_at < self.next_ms:
+        elif expires_at < self.next_ms:
             self.next_ms, self.next_key = expires_at, key
+        if self.shown is not None:
+            self.shown[key] = expires_at
         return True
 
     def row(self, key: bytes, stored: bytes) -> bytes | None:

@@ -12,6 +12,7 @@ from tests.gateway.http.connections import FakeTransport
 from zkv.client.aio import AsyncClient
 from zkv.core.client import request as kinds
 from zkv.core.client.changefeeds.changefeed import ChangePage, ChangesRequest
+from zkv.core.client.operations import keys_of
 from zkv.core.client.scan import ScanPage, bounds
 from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
 from zkv.core.shard.atomic_batch import CheckVersion, ExtendTtl
@@ -35,7 +36,7 @@ class _Io:
 
 
 class MemoryCluster(AsyncClient):
-    """Each table exists. `used`: (read, write or admin; table) of each request that is not for the map or status."""
+    """Each table exists. `used`: (read, write or admin; table) of each operation that is not for the map or status."""
 
     def __init__(self) -> None:
         self._timeout_ms, self._io = 5_000, _Io()  # type: ignore[assignment]  # a fake
@@ -86,16 +87,16 @@ class MemoryCluster(AsyncClient):
             return None
         if isinstance(request, kinds.CommitRequest):
             return request.convert([self._apply(*item) for item in request.items], _REPLY)
+        if request.kind == kinds.WRITE and request.is_separate:
+            return _by_key(request, [self._apply(request.table, item) for item in request.items])
         if request.kind == kinds.WRITE:  # only a lock has a second item, and its result is that of the first
             return request.convert(self._apply(request.table, request.items[0]), _REPLY)
-        table, (item,) = request.table, request.items
-        self.used.append(("read", table))
+        table = request.table
+        self.used += [("read", table)] * len(request.items)
         if request.kind == kinds.READ:
-            row = self.rows.get((table, item))
-            stored = row and pack_row(*row)
-            if request.single:
-                return request.convert(stored, _REPLY)
-            return dict(zip(request.items, request.convert([stored], _REPLY), strict=True))
+            stored = [(row := self.rows.get((table, key))) and pack_row(*row) for key in request.items]
+            return request.convert(stored[0], _REPLY) if request.single else _by_key(request, stored)
+        (item,) = request.items
         start, end = bounds(item, Partitioner.RANGE)
         rows = [(key, *row) for (name, key), row in sorted(self.rows.items()) if name == table and key >= start]
         rows = [row for row in rows if not end or row[0] < end]
@@ -117,6 +118,10 @@ class MemoryCluster(AsyncClient):
             return Failed(ConditionError.NOT_AN_INTEGER, version)
         total = int(value) + operation.by
         return Incremented(total, self.store(operation.key, b"%d" % total, table))
+
+
+def _by_key(request: Any, raws: list[Any]) -> dict[bytes, object]:
+    return dict(zip(keys_of(request.kind, request.items), request.convert(raws, _REPLY), strict=True))
 
 
 class Reply(NamedTuple):

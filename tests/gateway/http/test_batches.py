@@ -1,4 +1,4 @@
-"""Batches with more operations than one round."""
+"""Batches: their rounds, and the requests that their operations share."""
 
 import asyncio
 from typing import Any
@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from tests.gateway.http.memory_gateway import MemoryGateway, Reply
+from zkv.core.client.retry_policy import batch_error
 from zkv.errors import Timeout
 from zkv.gateway.http import limits
 
@@ -31,8 +32,8 @@ def test_invalid_last_operation_writes_nothing() -> None:
 def test_no_round_follows_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     gateway, asked = MemoryGateway(), list[object]()
 
-    def silent(request: object) -> Timeout:
-        asked.append(request)
+    def silent(request: Any) -> Timeout:
+        asked.extend(request.items)
         return Timeout("no answer", effect="unknown")
 
     monkeypatch.setattr(gateway.cluster, "_result", silent)
@@ -46,3 +47,28 @@ def test_full_reply_ends_the_reads_of_later_rounds_but_not_their_writes(monkeypa
     *_, read, write = send(gateway, [*PUTS[:1_000], {"op": "get", "key": "k0"}, PUTS[0]]).json["results"]
     assert (read["problem"]["status"], write) == (413, {"version": 1_001})
     assert ("read", "default") not in gateway.cluster.used
+
+
+def test_reads_and_puts_share_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    gateway, sizes = MemoryGateway(), list[int]()
+    result = gateway.cluster._result
+    monkeypatch.setattr(gateway.cluster, "_result", lambda one: sizes.append(len(one.items)) or result(one))
+    send(gateway, PUTS[:199])
+    *found, missing = send(gateway, [{"op": "get", "key": put["key"]} for put in PUTS[:200]]).json["results"]
+    assert found == [{"key": f"k{number}", "value": "1", "version": number + 1} for number in range(199)]
+    assert (missing, sizes) == ({"key": "k199", "value": None}, [199] + [8] * 25)
+
+
+def test_operations_on_one_key_keep_their_order() -> None:
+    gateway = MemoryGateway()
+    operations = [PUTS[1], {"op": "increment", "key": "k0"}, PUTS[0] | {"value": "7"}, {"op": "increment", "key": "k0"}]
+    assert send(gateway, operations).json["results"] == [{"version": 1}, {"value": 1}, {"version": 3}, {"value": 8}]
+
+
+@pytest.mark.parametrize("more", [{"op": "get"}, {"op": "put", "value": "1"}])
+def test_failure_of_one_key_leaves_the_others_their_results(more: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    gateway, failure = MemoryGateway(), {b"b": Timeout("no answer")}
+    result = gateway.cluster._result
+    monkeypatch.setattr(gateway.cluster, "_result", lambda request: batch_error(result(request) | failure))
+    results = send(gateway, [{"key": key, **more} for key in "abc"]).json["results"]
+    assert [one.get("problem", {}).get("status") for one in results] == [None, 504, None]

@@ -10,8 +10,8 @@ from zkv.client.aio import AsyncClient
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.client.changefeeds.changefeed import ChangesRequest
 from zkv.core.client.durations import Duration, optional_seconds
-from zkv.core.client.operations import VersionedValue
-from zkv.core.client.request import WRITE, AdminRequest, CommitRequest, KeyRequest, NewUploadId, Request
+from zkv.core.client.operations import Receipt, VersionedValue
+from zkv.core.client.request import READ, WRITE, AdminRequest, CommitRequest, KeyRequest, NewUploadId, Request
 from zkv.core.client.transactions.reservation import ReleaseCall, ReserveCall
 from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
 from zkv.core.protocol.messages import CreateTable, DropTable
@@ -19,12 +19,14 @@ from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.errors import ZkvError
 from zkv.gateway.http import limits
 from zkv.gateway.http.reply_budget import Budget
+from zkv.limits import VALUE_BYTES_MAX
 
 T = TypeVar("T")
 Use = tuple[Right, str]  # a right, and the table on which it is needed
 _LEAST_S: Final = 0.001
 _FIRST_READS: Final = 32  # this many reads can be in flight until the size of a value is known
 _IN_FLIGHT_BYTES: Final = 8 * 1024 * 1024  # nodes send about 1 MiB in a turn, and further reads must be repeated
+READ_KEYS_MAX: Final = _IN_FLIGHT_BYTES // VALUE_BYTES_MAX  # a request for so many keys fits with any values
 
 
 def uses_in(read: Iterable[str], written: Iterable[str]) -> list[Use]:
@@ -67,6 +69,9 @@ class CallerClient(AsyncClient):
 
     The values of reads that are in flight together count in `budget`. Once that is exceeded, queued reads fail without
     being sent. A read never loads a large value; its result has only the value's header.
+
+    A read of several keys must have receipts and at most READ_KEYS_MAX keys. Each key counts as one read, and a value
+    that exceeds the budget is replaced by the error.
     """
 
     def __init__(self, client: AsyncClient, check: Callable[[Sequence[Use]], None], budget: Budget) -> None:
@@ -76,7 +81,8 @@ class CallerClient(AsyncClient):
         self._budget = budget
         self._loop = asyncio.get_running_loop()
         self._queued: deque[tuple[Request[Any], float, asyncio.Future[Any]]] = deque()  # with their deadlines
-        self._sent: dict[asyncio.Future[Any], None] = {}
+        self._sent: dict[asyncio.Future[Any], int] = {}  # with their numbers of keys
+        self._sent_keys = 0
         self._largest = -1  # the size of the largest value so far; -1 until a result has arrived
 
     def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> "asyncio.Future[T]":
@@ -99,7 +105,7 @@ class CallerClient(AsyncClient):
         if not self._sent:
             self._budget.release()
         result: asyncio.Future[T] = self._loop.create_future()
-        if self._has_room() and not self._queued:
+        if not self._queued and self._has_room(request):
             self._send(request, timeout_s, result)
         else:
             self._queued.append((request, self._loop.time() + (timeout_s or self._timeout_ms / 1_000), result))
@@ -108,6 +114,7 @@ class CallerClient(AsyncClient):
     def cancel_reads(self) -> None:
         """Cancel the reads in flight and drop the queued ones, because the HTTP request has ended."""
         self._queued.clear()
+        self._sent_keys = 0
         while self._sent:
             self._sent.popitem()[0].cancel()
 
@@ -115,13 +122,14 @@ class CallerClient(AsyncClient):
         """Cancel this client's reads. The connections of the gateway's shared client stay open."""
         self.cancel_reads()
 
-    def _has_room(self) -> bool:
+    def _has_room(self, request: Request[Any]) -> bool:
         fitting = _FIRST_READS if self._largest < 0 else _IN_FLIGHT_BYTES // (self._largest or 1)
-        return len(self._sent) < min(fitting, limits.READS_IN_FLIGHT)
+        return not self._sent or self._sent_keys + _key_count(request) <= min(fitting, limits.READS_IN_FLIGHT)
 
     def _send(self, request: Request[T], timeout_s: float | None, result: "asyncio.Future[T]") -> None:
         sent = self._client.ask(request, timeout_s=timeout_s)
-        self._sent[sent] = None
+        self._sent[sent] = count = _key_count(request)
+        self._sent_keys += count
         sent.add_done_callback(partial(self._arrived, result))
 
     def _arrived(self, result: "asyncio.Future[Any]", sent: "asyncio.Future[Any]") -> None:
@@ -129,12 +137,14 @@ class CallerClient(AsyncClient):
         if sent not in self._sent:
             result.cancel()
             return
-        del self._sent[sent]
+        self._sent_keys -= self._sent.pop(sent)
+        if not result.done() and isinstance(error, ZkvError) and error.results:
+            error = self._refusal(error.results) or error
         if not result.done() and (error := error or self._refusal(sent.result())):
             _failed(result, error)
         elif not result.done():
             result.set_result(sent.result())
-        while self._queued and self._has_room():
+        while self._queued and self._has_room(self._queued[0][0]):
             request, deadline_s, waiting = self._queued.popleft()
             if waiting.done():
                 continue
@@ -151,15 +161,27 @@ class CallerClient(AsyncClient):
         """
         try:
             self._check(())
-        except ZkvError as error:
-            return error
-        value = outcome.value if isinstance(outcome, VersionedValue) else None
+        except ZkvError as denial:
+            return denial
+        if not isinstance(outcome, dict):
+            return self._count(outcome.value if isinstance(outcome, VersionedValue) else None)
+        for key, one in outcome.items():
+            if error := self._count(one.result if isinstance(one, Receipt) else None):
+                outcome[key] = error
+        return None
+
+    def _count(self, value: object) -> ZkvError | None:
         self._largest = max(self._largest, len(value) if isinstance(value, bytes) else 0)
         if not isinstance(value, bytes):
             return None
-        if self._budget.excess() is None:
-            self._budget.add(len(value))
+        if error := self._budget.excess():
+            return error
+        self._budget.add(len(value))
         return self._budget.excess()
+
+
+def _key_count(request: Request[object]) -> int:
+    return len(request.items) if isinstance(request, KeyRequest) and request.kind == READ else 1
 
 
 def _failed(future: "asyncio.Future[T]", error: BaseException) -> "asyncio.Future[T]":

@@ -25,8 +25,14 @@ def row_of(key: bytes, value: StoredValue | None, version: int = 0) -> Row:
 
 async def encoded(row: Row, budget: Budget) -> bytes:
     """Encode a row for a response, and count its size in the budget. Escapes can make a value six times as large."""
-    await budget.before_work(sum([len(one) for one in row.values() if isinstance(one, str | bytes)]))
-    data = _encode(row)
+    size = sum([len(one) for one in row.values() if isinstance(one, str | bytes)])
+    return await encoded_together([row], size, budget)
+
+
+async def encoded_together(rows: list[Row], size: int, budget: Budget) -> bytes:
+    """As `encoded`, for rows whose keys and values have `size` bytes. The result has commas, but no brackets."""
+    await budget.before_work(size)
+    data = _encode(rows)[1:-1]
     budget.add(len(data))
     return data
 

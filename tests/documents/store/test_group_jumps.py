@@ -6,7 +6,7 @@ from typing import Any
 import bson
 import pytest
 
-from tests.documents.store.shop import USERS, Shop
+from tests.documents.store.shop import USERS, Shop, shop_with
 from tests.documents.store.stepping import at_each_step
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.requests import Steps
@@ -79,3 +79,10 @@ def test_drawn_groups_keep_their_results(seed: int, monkeypatch: pytest.MonkeyPa
         key = draw.choice(["$d", "$d", "$e", {"e": "$e", "d": "$d"}])
         stages: list[Document] = [{"$match": match}, {"$sort": sort}, {"$group": {"_id": key, **group}}]
         assert shop.run(groups(shop, stages)) == shop.run(groups(shop, [BARRIER, *stages])), stages
+
+
+def test_distinct_reads_the_documents_of_several_jumps_together() -> None:
+    shop = shop_with([{"_id": n, "d": n % 3} for n in range(330)], {"d": 1})
+    assert shop.run(shop.client.distinct(USERS, "d")) == [0, 1, 2]
+    # A scan for each value and one behind the last, and one read of documents. The check can repeat each.
+    assert shop.requests_of(lambda: shop.run(shop.client.distinct(USERS, "d"))) <= 2 * (4 + 1)

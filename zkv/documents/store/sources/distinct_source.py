@@ -16,6 +16,8 @@ from zkv.documents.store.sources.sources import ReadSize, Scan, read_stored
 from zkv.documents.values.keys import encoded_size
 
 _AFTER: Final = b"\xff"  # more than any byte that follows an encoded value in a key
+_VALUES_MIN: Final = 32  # the documents of fewer values are read together with those of the next scan
+_FEW_ROWS: Final = 16  # of the next page after one value has filled a page
 
 
 class _Entry(NamedTuple):
@@ -71,26 +73,37 @@ class DistinctSource:
         return not self._ranges
 
     def next_page(self, limit: int) -> Steps[list[Stored]]:
-        """Scan a page of index entries, and return the first document for each value in it."""
-        page = yield from self._scan()
-        firsts, reverse = self._firsts(page), self._jumps.reverse
-        position = page.position or self._ranges[0][0 if reverse else 1]
-        if len(firsts) > self._size.count:
-            del firsts[self._size.count :]
-            position = firsts[-1].end
-        elif firsts:
-            position = min(position, firsts[-1].end) if reverse else max(position, firsts[-1].end)
-        self._rows = min(max(4 * len(firsts), limits.FIRST_PAGE_ROWS), limits.PAGE_ROWS)
+        """Scan index entries until they show enough values, and return the first document for each of them."""
+        ranges, firsts = list(self._ranges), list[_Entry]()
+        self._rows = max(self._rows, limits.FIRST_PAGE_ROWS)
+        while self._ranges and len(firsts) < min(_VALUES_MIN, self._size.count):
+            firsts += yield from self._next_firsts(self._size.count - len(firsts))
         found = yield from self._read([entry.encoded_id for entry in firsts])
         if self._jumps.is_ordered and self._index not in self._opened.collection.indexes:
             raise ChangedCollection  # it may have become multikey
         by_id = {stored.encoded_id: stored for stored in found}
         for entry in each(firsts):
             if not self._has(by_id.get(entry.encoded_id), entry):  # the next document with the value takes its place
-                position = self._past(entry.key)
+                self._ranges = ranges
+                self._go_to(self._past(entry.key))
                 break
-        self._go_to(position)
         return found
+
+    def _next_firsts(self, most: int) -> Steps[list[_Entry]]:
+        """Scan one page, move past it, and return the first entries of up to `most` values."""
+        page = yield from self._scan()
+        firsts, reverse = self._firsts(page), self._jumps.reverse
+        position = page.position or self._ranges[0][0 if reverse else 1]
+        is_one_value = len(firsts) == 1 and len(page.rows) >= self._rows
+        if len(firsts) > most:
+            del firsts[most:]
+            position = firsts[-1].end
+        elif firsts:
+            position = min(position, firsts[-1].end) if reverse else max(position, firsts[-1].end)
+        self._go_to(position)
+        usual = min(max(4 * len(firsts), limits.FIRST_PAGE_ROWS), limits.PAGE_ROWS)
+        self._rows = min(_FEW_ROWS, usual) if is_one_value else usual
+        return firsts
 
     def sample(self) -> Steps[tuple[int, int]]:
         """Return the number of entries in the first page, and the number of those that cannot be skipped."""

@@ -220,6 +220,8 @@ def test_get_imports_no_engine_and_no_other_command() -> None:
     assert "zkv.cli.data.rows" in loaded
     assert loaded & {"rocksdict", "sqlite3", "rich", "asyncio"} == set()
     assert loaded & {"pytest", "hypothesis", "numpy"} == set()
+    assert loaded & {"zkv.client.tables", "zkv.client.queues", "zkv.client.memoize", "zkv.client.tenants"} == set()
+    assert loaded & {"zkv.core.apps", "zkv.documents", "bson"} == set()
     assert loaded & {"zkv.lab.sim", "zkv.lab.bench", "zkv.lab.chaos", "zkv.lab.tour", "zkv.server.node"} == set()
 
 

@@ -6,6 +6,7 @@ from collections.abc import Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPConnection
+from typing import Any
 
 import pytest
 
@@ -132,3 +133,21 @@ def test_metrics_come_from_one_process_or_from_all(address: str, ports: list[int
     assert set(re.findall(r'zkv_up{process="(\w+)"} 1', of_all)) == {"coordinator", "node1", "node2", "node3"}
     assert 'zkv_gateway_requests_total{protocol="http",command="PUT",outcome="200"}' in of_all
     assert json.loads(ask(address, "GET", "/healthz")[1])["serves"] is True
+
+
+def test_operations_that_share_requests_have_their_own_results(cluster: Cluster, address: str) -> None:
+    def batch(*operations: dict[str, str]) -> list[dict[str, Any]]:
+        reply = ask(address, "POST", "/v1/batch", json.dumps({"operations": operations}))[1]
+        return list(json.loads(reply)["results"])
+
+    values = {f"row{number}": "x" * (number * 100) for number in range(50)}
+    with cluster.client() as client:
+        client.put("row1", bytes(2_000_000))
+        large = client.put("large", bytes(2_000_000))
+        puts = [{"op": "put", "key": key, "value": value} for key, value in values.items()]
+        *stored, refused = batch(*puts, {"op": "put", "table": "missing", "key": "a", "value": ""})
+    gets = [{"op": "get", "key": key} for key in ("large", "none", *values)]
+    *found, unread = batch(*gets, {"op": "get", "table": "missing", "key": "a"})
+    assert found[:2] == [{"key": "large", "value_bytes": 2_000_000, "version": large}, {"key": "none", "value": None}]
+    assert found[2:] == [{"key": key, "value": values[key], **one} for key, one in zip(values, stored, strict=True)]
+    assert (refused["problem"]["status"], unread["problem"]["status"]) == (404, 404)

@@ -1,8 +1,8 @@
 """Converts decoded BSON to the input from which `build` makes a model, in one pass.
 
 A value is loaded by the shape of its field, because BSON has one type for dates and datetimes, and one for all models.
-What a value needs follows from its shape and its class. So that is decided once for each set of names and classes that
-objects of a model have, and the values that need nothing are not visited.
+What a value needs follows from its shape and its class, so that is decided once for each class. What its name needs is
+decided once for each list of names that objects of a model have.
 """
 
 import dataclasses
@@ -11,7 +11,7 @@ from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from enum import Enum
 from functools import lru_cache, partial
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, TypeAlias
 from uuid import UUID
 
 import msgspec
@@ -122,12 +122,8 @@ class Loader:
 _variant: Final = lru_cache(256)(Loader)
 
 
-class _Plan(NamedTuple):
-    """What the objects with certain names and classes need. A name of None leaves its value out."""
-
-    names: list[str | None] | None  # in the input; None if they are the stored ones
-    steps: list[tuple[str, Callable[[Any], Any]]]
-    leaves_out: bool
+# For each value of an object that is loaded: its stored name, its name in the input, and its converters.
+_Plan: TypeAlias = list[tuple[str, str, "_ByClass"]]
 
 
 class ObjectLoader:
@@ -142,28 +138,25 @@ class ObjectLoader:
         self._has_validator = converts_objects(kind)
         self._fields = {one.stored: one for one in fields_in(kind)}
         self._converters = {name: _ByClass(loader, one.shape) for name, one in self._fields.items()}
-        self._raw_enums = {  # a validator gets their stored text, and pydantic then finds the member
-            one.stored
-            for one in fields_in(kind)
-            if (one.converts or converts_objects(kind))
-            and issubclass(one.shape.only, Enum)
-            and all(type(member.value) is str for member in one.shape.choices)
-        }
+        self._of_inputs = dict(self._converters)
+        for one in fields_in(kind):
+            is_seen = (one.converts or self._has_validator) and issubclass(one.shape.only, Enum)
+            if is_seen and all(type(member.value) is str for member in one.shape.choices):
+                self._of_inputs[one.stored] = _ByClass(loader, one.shape)
+                self._of_inputs[one.stored][str] = None  # a validator gets the text, and pydantic then finds the member
         self._of_unknown = _ByClass(loader, ANY)
         self._own_names = {
             old: one.stored for one in fields_in(kind) if one.stored != id_name for old in one.other_names
         }
-        self._plans: dict[tuple[Any, ...], _Plan] = {}
+        self._plans: dict[tuple[str, ...], _Plan] = {}
 
     def load(self, stored: Any) -> dict[Any, Any]:
         """Return the input for the model. Raises Refused."""
-        key = (*stored, *map(type, stored.values()))
-        names, steps, leaves_out = self._plans.get(key) or self._plan(key, stored)
-        loaded = dict(stored) if names is None else dict(zip(names, stored.values(), strict=True))
-        for name, convert in steps:
-            loaded[name] = convert(loaded[name])
-        if leaves_out:
-            del loaded[None]
+        loaded = {}
+        for name, argument, converters in self._plans.get(tuple(stored)) or self._plan(stored):
+            value = stored[name]
+            convert = converters[type(value)]
+            loaded[argument] = value if convert is None else convert(value)
         return loaded
 
     def load_field(self, name: str, stored: Any) -> Any:
@@ -171,7 +164,7 @@ class ObjectLoader:
         convert = self._converters[name][type(stored)]
         return stored if convert is None else convert(stored)
 
-    def _plan(self, key: tuple[Any, ...], stored: Mapping[str, Any]) -> _Plan:
+    def _plan(self, stored: Mapping[str, Any]) -> _Plan:
         for old in sorted(self._own_names.keys() & stored.keys()):
             what = f"it has `{old}`, but {self._name} stores that field as `{self._own_names[old]}`"
             raise Refused(what, "stop the programs that write that name, and run `zkv migrate --old-release-stopped`")
@@ -182,16 +175,15 @@ class ObjectLoader:
             if one.stored not in own.values() and not one.is_required and not (one.default and is_steady(one.default)):
                 raise Unsteady(f"{self._name}.{one.name}", one.default is None or self._has_validator)
         arguments = {self._fields[one].argument for one in own.values() if one in self._fields}
-        names, steps = [], []
-        for name, value in stored.items():
-            field = self._fields.get(own[name] or "")
-            names.append(field.argument if field else None if name in arguments else own[name])
-            convert = (self._converters[field.stored] if field else self._of_unknown)[type(value)]
-            is_raw = type(value) is str and own[name] in self._raw_enums
-            steps += [(names[-1], convert)] if convert and names[-1] is not None and not is_raw else []
+        plan: _Plan = []
+        for name in stored:
+            if field := self._fields.get(own[name] or ""):
+                plan.append((name, field.argument, self._of_inputs[field.stored]))
+            elif name not in arguments and (unknown := own[name]) is not None:
+                plan.append((name, unknown, self._of_unknown))
         if len(self._plans) >= _PLANS_MAX:
             self._plans.clear()
-        plan = self._plans[key] = _Plan(None if names == [*stored] else names, steps, None in names)
+        self._plans[tuple(stored)] = plan
         return plan
 
 

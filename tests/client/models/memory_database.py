@@ -25,6 +25,11 @@ def database(shop: Shop) -> zkv.Database:
     return zkv.Database(Scope(ask, lambda: store, models=DeclaredModels()), "shop")
 
 
+def of_app(shop: Shop) -> zkv.Database:
+    """Return `database` as an app uses it, which hides expired documents."""
+    return zkv.Database(database(shop)._scope._replace(per_tenant={}), "shop")
+
+
 def migrate(*handles: Any, is_check: bool = False, old_release_stopped: bool = False) -> MigrationReport:
     """Migrate the documents of a collection for the models of these handles."""
     scope, models, report = handles[0]._scope, [one._declared for one in handles], MigrationReport(is_check)

@@ -9,11 +9,12 @@ from uuid import UUID
 
 import pymongo
 import pytest
+from pydantic import create_model
 from pymongo import DeleteMany, DeleteOne, InsertOne, ReplaceOne, UpdateMany, UpdateOne
 from pymongo.collation import Collation
 
 import zkv
-from tests.client.models.memory_database import database, holding, refused
+from tests.client.models.memory_database import database, holding, of_app, refused
 from tests.documents.store.shop import Shop
 
 UNIQUE = [zkv.Index("name", unique=True)]
@@ -150,12 +151,27 @@ class Product:
 @pytest.mark.parametrize("has_ttl", [False, True])
 def test_typed_upserts_share_their_requests(key: str, has_ttl: bool) -> None:
     shop, until = Shop(), datetime(2100, 1, 1, tzinfo=UTC)
-    opened = database(shop)
-    opened._scope = opened._scope._replace(per_tenant={})  # as in an app, which hides expired documents
     indexes = [zkv.Index("number", unique=True), *[zkv.Index("until", expireAfterSeconds=0)] * has_ttl]
-    products = opened.collection("products", Product, indexes=indexes)
+    products = of_app(shop).collection("products", Product, indexes=indexes)
     wanted = [Product(UUID(int=number), number, until, 1) for number in range(200)]
     products.insert_many(wanted[::2])
     requests = [ReplaceOne({key: getattr(one, key)}, one, upsert=True) for one in wanted]
     assert shop.requests_of(lambda: products.bulk_write(requests)) <= 10
     assert products.find().to_list() == wanted
+
+
+def test_older_form_that_arrives_before_the_commit_is_matched(monkeypatch: pytest.MonkeyPatch) -> None:
+    shop, reads_text = Shop(), create_model("Item", id=int, name=str, count=int)
+    items = holding(reads_text, {"name": "a", "count": 1}, indexes=["count"], shop=shop)
+    items.update_one({"count": 1}, ADD)
+    write = shop.memory.write
+
+    def after_old_release(operations: Any) -> Any:
+        monkeypatch.undo()
+        database(shop).things.insert_one({"_id": 1, "name": "b", "count": "7"})
+        return write(operations)
+
+    monkeypatch.setattr(shop.memory, "write", after_old_release)
+    upserts = [UpdateOne({"count": id}, {"$set": {"name": "c"}, "$setOnInsert": {"id": id}}, True) for id in (6, 7)]
+    result = items.bulk_write(upserts)
+    assert (result.matched_count, result.upserted_ids) == (1, {0: 6})

@@ -14,8 +14,9 @@ import pytest
 from pydantic import BaseModel, Field, SecretStr, create_model
 
 import zkv
-from tests.client.models.memory_database import database
+from tests.client.models.memory_database import of_app
 from tests.documents.store.shop import Shop
+from zkv.client.transactions.blocking import transact
 
 PAST, FUTURE = datetime(2000, 1, 1, tzinfo=UTC), datetime(2100, 1, 1, tzinfo=UTC)
 OPERATIONS = {  # in the order of an unordered bulk, and with the name of each single call
@@ -59,27 +60,26 @@ class Case:
         self.is_sharded, self.is_raw, has_old_forms = (draw.random() < share for share in (0.2, 0.15, 0.6))
         self.id_kind, self.tag = draw.choice([*MODELS]), None if self.is_sharded else draw.choice([None, "kind"])
         self.indexes = [zkv.Index("number", unique=True), *draw.sample(["count", "name"], draw.randrange(3))]
+        self.aged = draw.choice(["_id", "number", "n"]) if has_old_forms else ""  # this field can be stored as text
         self.has_ttl = self.tag is None and draw.random() < 0.5
         if self.has_ttl:
             self.indexes.append(zkv.Index("until", expireAfterSeconds=0))
         for number in draw.sample(range(12), draw.choice([0, 8, 8, 8])):
             document = {"_id": self.id(number), "number": number, "n": number, "name": "a", "tags": ["x"]}
             document |= {"secret": "old", "until": draw.choice([PAST, FUTURE, FUTURE]), "kind": "item"}
-            self.stored.append(self._aged(document) if has_old_forms else document)
+            self.stored.append(self._aged(document) if self.aged else document)
 
     def _aged(self, document: dict[str, Any]) -> dict[str, Any]:
         draw = self.draw
-        name = draw.choice(["_id", "number", "n", "n", "name"])
         without = {key: value for key, value in document.items() if key not in ("n", "name", "tags")}
-        changed = [{name: str(document[name])}, {"undeclared": 1}, {"kind": "other"}, {"n": -1}, {}]
+        changed = [{self.aged: str(document[self.aged])}] * 3 + [{"undeclared": 1}, {"kind": "other"}, {"n": -1}, {}]
         return draw.choice([without, *(document | one for one in changed)])
 
     def id(self, number: int) -> Any:
         return UUID(int=number) if self.id_kind is UUID else self.id_kind(number)
 
     def open(self) -> Any:
-        shop = database(Shop())
-        shop._scope = shop._scope._replace(per_tenant={})  # as in an app, which hides expired documents
+        shop = of_app(Shop())
         if self.is_sharded:
             shop.create_collection("items", sharded=True)
         items = shop.collection("items", MODELS[self.id_kind], indexes=self.indexes, tag=self.tag)
@@ -96,6 +96,8 @@ class Case:
         filter = draw.choice([by_id, by_id, by_id | {count: 3}, by_number, by_number, by_number | {"name": "none"}])
         if method.endswith("many"):
             filter = draw.choice([{count: {"$gt": number}}, {"name": "none"}])
+        if method == "update_many":  # it can fail halfway, so it must not meet generated ids, whose order varies
+            filter["tags"] = "x"
         if method.startswith("delete"):
             return Call(method, (filter,), {})
         if method == "insert_one":
@@ -158,6 +160,16 @@ def one_by_one(handle: Any, calls: list[Call], ordered: bool) -> tuple[Any, ...]
     return errors, counts, ids
 
 
+def outside(write: Any, handle: Any, calls: list[Call], ordered: bool) -> Any:
+    return write(handle, calls, ordered)
+
+
+def in_transaction(write: Any, handle: Any, calls: list[Call], _: bool) -> Any:
+    """Leave out what would keep the transaction from committing: a write that stops halfway."""
+    whole = [one for one in calls if one.method != "update_many"]
+    return transact(handle._scope.ask, lambda txn: write(handle.within(txn), whole, False), 5)
+
+
 def live(items: Any, case: Case) -> list[str]:
     """List the stored documents, apart from expired ones, which a write deletes only if they are in its way."""
     found = items.raw.find({"until": {"$ne": PAST}} if case.has_ttl else {})
@@ -169,8 +181,9 @@ def compare(seed: int) -> None:
     ours, theirs = case.open(), case.open()
     for _ in range(4):
         calls, ordered = [case.call() for _ in range(case.draw.choice([3, 20]))], case.draw.random() < 0.4
+        run = in_transaction if case.draw.random() < 0.25 else outside
         bulk, single = (one.raw if case.is_raw else one for one in (ours, theirs))
-        assert in_bulk(bulk, calls, ordered) == one_by_one(single, calls, ordered)
+        assert run(in_bulk, bulk, calls, ordered) == run(one_by_one, single, calls, ordered)
         assert live(ours, case) == live(theirs, case)
 
 

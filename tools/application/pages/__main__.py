@@ -9,7 +9,9 @@ by id, a `list` of 50, an `export` of 5,000, a `count` by an index and an `unind
 the `check` of a migration.
 
 Each store has three copies on loopback ports. The stores take turns in each round, and their answers must agree.
-`ms` is the median time of a page, and `client_ms` its CPU time in the caller. The last line of the output is JSON.
+Each caller keeps all invoices in memory, about 320,000 objects, and its garbage collector runs with Python's defaults.
+`ms` is the median time of a page, and `client_ms` its CPU time in the caller. Only some calls meet a full collection,
+so `mean_ms` is the mean time, and `gc_ms` the collector's mean share of it. The last line of the output is JSON.
 
 It needs the packages pydantic and psutil. PostgreSQL also needs psycopg and its programs on the PATH; MongoDB needs
 mongod.
@@ -20,7 +22,7 @@ import json
 import sys
 from contextlib import ExitStack
 from functools import partial
-from statistics import median
+from statistics import mean, median
 
 from tools.application.agents import ROOT, Agent, add_sources, checked_sources
 from tools.application.options import names
@@ -59,10 +61,15 @@ def main() -> None:
             if len({turn()["answer"] for turn in turns.values()}) > 1:
                 sys.exit(f"the stores differ in the page {page}")
             for side, rounds in alternating(turns, options.rounds).items():
-                times = zip(*[pair for one in rounds for pair in one["times"]], strict=True)
-                ms, client_ms = (round(1_000 * median(some), 2) for some in times)
-                results[f"{page} {side}"] = {"ms": ms, "client_ms": client_ms}
-                print(f"{page:10}{side:20}ms {ms}  client_ms {client_ms}", flush=True)
+                wall, cpu, collector = zip(*[call for one in rounds for call in one["times"]], strict=True)
+                seconds = {
+                    "ms": median(wall),
+                    "client_ms": median(cpu),
+                    "mean_ms": mean(wall),
+                    "gc_ms": mean(collector),
+                }
+                row = results[f"{page} {side}"] = {name: round(1_000 * value, 2) for name, value in seconds.items()}
+                print(f"{page:10}{side:18}", *(f"{name} {value}" for name, value in row.items()), sep="  ", flush=True)
     print(json.dumps(results))
 
 

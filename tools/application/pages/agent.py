@@ -21,12 +21,22 @@ from tools.application.pages.stores import STORES
 _QUICK: Final = ("one", "miss", "list", "trips")  # a turn calls each of these ten times
 
 
-def _turn(page: Callable[[], Any], calls: int) -> dict[str, Any]:
+class _Collections:
+    """A callback of the garbage collector that adds up its CPU time."""
+
+    def __init__(self) -> None:
+        self.cpu_s = 0.0
+
+    def __call__(self, phase: str, _: object) -> None:
+        self.cpu_s += time.process_time() * (-1 if phase == "start" else 1)
+
+
+def _turn(page: Callable[[], Any], calls: int, collections: _Collections) -> dict[str, Any]:
     times = []
     for _ in range(calls):
-        began_s, cpu_s = time.perf_counter(), time.process_time()
+        began_s, cpu_s, gc_s = time.perf_counter(), time.process_time(), collections.cpu_s
         answer = page()
-        times.append((time.perf_counter() - began_s, time.process_time() - cpu_s))
+        times.append((time.perf_counter() - began_s, time.process_time() - cpu_s, collections.cpu_s - gc_s))
     return {"answer": blake2b(_text(answer).encode()).hexdigest(), "times": times}
 
 
@@ -43,11 +53,12 @@ def main() -> None:
     logging.getLogger("zkv.queries").setLevel(logging.ERROR)  # one page has no index on purpose
     with ExitStack() as stack:
         store, count = json.loads(sys.stdin.readline())
-        pages = STORES[store](stack, invoices(count))
-        gc.freeze()  # an application does not keep all its invoices, so no collection should walk them
+        kept = invoices(count)  # they stand for the other objects of an application, which a full collection walks
+        pages, collections = STORES[store](stack, kept), _Collections()
+        gc.callbacks.append(collections)
         print(json.dumps([*pages]), flush=True)
         for [name] in map(json.loads, sys.stdin):
-            print(json.dumps(_turn(pages[name], 10 if name in _QUICK else 1)), flush=True)
+            print(json.dumps(_turn(pages[name], 10 if name in _QUICK else 1, collections)), flush=True)
 
 
 if __name__ == "__main__":

@@ -11,6 +11,7 @@ from zkv.core.formats.layout import Layout, Weight
 
 _DATABASE: Final = re.compile(r"redis-(\d|1[0-5])")
 REDIS_KIND_AT: Final = 5  # in a key, after the hash slot
+REDIS_METADATA: Final = 104  # the kind "h"
 REDIS_PAGE: Final = 112  # the kind "p"
 _KEY_OR_PAGE: Final = re.compile(rb"[0-3][0-9a-f]{3}/[hp]")
 _COLLECTIONS: Final = b"lhezx"  # the first byte of the metadata row

@@ -136,8 +136,8 @@ class PinnedShard:
         elif borders:
             high = resume = borders[0]
         if isinstance(group, TallyPinned):
-            passed = PassedRows(group, 0)
-            passed.read(partial(self._between, reverse=group.reverse), low, high)
+            passed = PassedRows(group)
+            passed.read(partial(self._engine_rows, reverse=group.reverse), low, high)
             passed.leave_out_gone(self._shows, flags_show_ttls=not self.has_old_records)
             rows = passed.reply_rows(self._user)
             return PinnedPage(group.id, rows, passed.resume or resume), passed.size
@@ -155,11 +155,15 @@ class PinnedShard:
 
     def _between(self, low: bytes, high: bytes, *, reverse: bool) -> StoredRows:
         """The rows of the partition keys [low, high), after the committed writes. No border may divide them."""
+        return _by_partition_key([self._engine_rows(low, high, reverse=reverse)])
+
+    def _engine_rows(self, low: bytes, high: bytes, *, reverse: bool) -> StoredRows:
+        """As `_between`, but by engine key."""
         start, end, pinned = self._ranges[bisect_right(self._borders, low)]
         space = start[:SPACE_BYTES]
         first, after = max(start, space + low), min(end, space + high) if high else end
-        stored = _by_partition_key([pinned.scan(first, after, reverse=reverse)] if first < after else [])
-        writes = {key: self._writes[key] for key in _inside(self._written_keys, low, high)}
+        stored: StoredRows = pinned.scan(first, after, reverse=reverse) if first < after else iter(())
+        writes = {space + key: self._writes[key] for key in _inside(self._written_keys, low, high)}
         return with_writes(stored, writes, self.counter + 1, reverse=reverse) if writes else stored
 
     def _visible(self, found: list[tuple[bytes, bytes]]) -> tuple[tuple[bytes, int, StoredValue], ...]:

@@ -14,6 +14,7 @@ from zkv.cli import options
 from zkv.cli.cluster import status, upgrade_command
 from zkv.cli.main import run
 from zkv.core.protocol.features import OLDEST_PROTOCOL
+from zkv.core.shardmap.messages import MapSnapshot
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.gateways import Gateway, GatewayReport
 from zkv.monitoring.upgrade_release_checks import reminder
@@ -38,6 +39,9 @@ class Scene:
             if answer is not None:
                 answer["version"] = self.releases.get(name, zkv.__version__)
         return replace(state_with(self.fake, answers), gateways=self.gateways)
+
+    def shard_map(self) -> MapSnapshot:
+        return self.fake.map
 
     def run(self, *words: str) -> tuple[int, str]:
         code, output = run(list(words)), self._capsys.readouterr()

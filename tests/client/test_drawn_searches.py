@@ -55,7 +55,7 @@ def score_of(note: Note, text: str) -> float:
     """Return 0 unless the note has all words of the text."""
     *earlier, last = text.split()
     own = f"{note.title} {note.body}".split()
-    scores = [score_of_stem(note, one) for one in {stem(word) for word in earlier if is_indexed(word)}]
+    scores = [score_of_stem(note, stem(word)) for word in set(earlier) if is_indexed(word)]
     completed = [
         word
         for word in filter(is_indexed, own)

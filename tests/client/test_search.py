@@ -60,10 +60,10 @@ def mixed() -> Any:
         (["-invoice", '"invoice', 'refused -"invoice"', "$invoice", "(invoice", "invoice\\", "invoice*"], [1]),
         (["invoice order", "invoice OR order", "refu invoice", "nvoice"], []),  # only the last word is a prefix
         (["shipp", "shippin", "ships", "shipping an", "anvil shipped"], [2]),
-        (["refund for", "refund for ", "refund for o", "refund for order"], [0]),
+        (["refund for", "refund for ", "refund of ", "refund for o", "refund for order"], [0]),
         (["1042", "104", "#1042", "order 10"], [0]),
-        (["cafe", "CAFÉ", "cafe\u0301", "zuri", "muller zürich", "cafe andré m"], [3]),
-        (["andre smith"], [4]),
+        (["cafe", "CAFÉ", "cafe\u0301", "zuri", "muller zürich", "cafe andré m", "andre muller"], [3]),
+        (["andre smith", "andré smith"], [4]),
         (["and", "andre", "André"], [3, 4]),
         (["an", "the an"], [2, 3, 4]),
         (["ada.lovelace@example.org", "ada.lovelace@exa", "ada.lovelace@", "lovelace", "example.org"], [5]),

@@ -19,7 +19,8 @@ def archived_settings(client: zkv.Client) -> dict[str, int] | None:
         return None
     for answer in answers.values():
         if answer and answer.get("leading") and isinstance(tuning := answer.get("tuning"), dict):
-            return {name: int(one.of(tuning)) for name, one in SETTINGS.items() if one.of(tuning) != one.default}
+            tuned = [one for one in SETTINGS.values() if one.is_tuned and one.of(tuning) != one.default]
+            return {one.name: int(one.of(tuning)) for one in tuned}
     return None
 
 

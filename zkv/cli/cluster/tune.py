@@ -113,7 +113,7 @@ def _tuning_of(client: zkv.Client) -> dict[str, object]:
     """Return the settings as a row. Those outside the shard map are None without a leading coordinator."""
     in_map, state = structs.asdict(client.shard_map().tuning), load_cluster_state(client)
     row: dict[str, object] = {}
-    for name, setting in s.SETTINGS.items():
+    for name, setting in [(name, one) for name, one in s.SETTINGS.items() if one.is_tuned]:
         value = in_map.get(name, state.threshold(name))
         if setting.is_switch:
             row["gather" if setting == s.GATHERS else name] = _SWITCH_TEXTS[value]

@@ -6,6 +6,9 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.status import load_whole_state
 from zkv.cli.render import print_json
+from zkv.core.client import admin
+from zkv.core.protocol.settings import OLDEST_CLIENT, RANKED_TEXT
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.monitoring.upgrade_release_checks import require_release
 
 app = typer.Typer(help="Finish an upgrade of the cluster.", no_args_is_help=True)
@@ -15,16 +18,22 @@ app = typer.Typer(help="Finish an upgrade of the cluster.", no_args_is_help=True
 def finish(
     address: o.AddressOption = o.ADDRESS, timeout: o.TimeoutOption = o.TIMEOUT_S, as_json: o.JsonOption = False
 ) -> None:
-    """Check that all processes run this release.
+    """Check that all processes run this release, and enable ranked text indexes.
 
     The command refuses while a node, a coordinator or a listed gateway runs an older release. It cannot see Python
-    clients. It changes nothing, and can be repeated.
+    clients, so upgrade those first: an older one cannot write under a ranked text index. It can be repeated.
 
     Example: zkv upgrade finish
     """
     with o.connected(address, timeout) as client:
         require_release(load_whole_state(client), zkv.__version__)
+        oldest = client.shard_map().tuning.oldest_client
+        if oldest < PROTOCOL_VERSION:
+            client.ask(admin.set_settings({OLDEST_CLIENT: PROTOCOL_VERSION})).result()
+    enabled = [RANKED_TEXT.text] if oldest < RANKED_TEXT.since else []
     if as_json:
-        print_json({"finished": True, "enabled": []})
+        print_json({"finished": True, "enabled": enabled})
+    elif enabled:
+        print(f"The upgrade is finished, and has enabled {', '.join(enabled)}.")
     else:
         print("The upgrade is finished. All features were already enabled, so nothing was changed.")

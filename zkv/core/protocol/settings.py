@@ -15,6 +15,7 @@ from zkv.core.message import Message
 from zkv.core.protocol.election_time import ELECTION_MS_MAX
 from zkv.core.protocol.features import Feature
 from zkv.core.protocol.scrubbing import ScrubSettings
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shardmap.messages import ClusterSettings, Name
 
 MAP_ROW: Final = b"cu"  # the settings of this row are part of the shard map
@@ -32,7 +33,8 @@ class Setting(NamedTuple):
 
     `text` names it in messages. `row` is its key in the coordinators' state; a new setting takes b"c_" and its name.
     With `allows_zero`, 0 is valid beside the range. A new setting has its first protocol in `since`, and all processes
-    must speak that before it can be set. `since` is 0 if every admitted peer knows the setting.
+    must speak that before it can be set. `since` is 0 if every admitted peer knows the setting. Without
+    `is_tuned`, it is a fact about this cluster, which neither `zkv tune` nor a backup has.
     """
 
     name: str
@@ -43,6 +45,7 @@ class Setting(NamedTuple):
     most: int = 2**63 - 1
     allows_zero: bool = False
     since: int = 0
+    is_tuned: bool = True
 
     @property
     def is_switch(self) -> bool:
@@ -121,6 +124,18 @@ ELECTION_MS: Final = _declare(
 HISTORY_BYTES: Final = _declare(
     Setting("history_bytes", "the size of the history", limits.KEPT_CHANGES_BYTES, b"c_history_bytes", 2**24, 2**34)
 )
+OLDEST_CLIENT: Final = _declare(
+    Setting(
+        "oldest_client",
+        "the oldest client",
+        _MAP.oldest_client,
+        MAP_ROW,
+        most=PROTOCOL_VERSION,
+        since=10,
+        is_tuned=False,
+    )
+)
+RANKED_TEXT: Final = OLDEST_CLIENT.feature._replace(text="ranked text indexes")  # older clients cannot write under one
 
 # The highest ELECTION_MS so far. It is stored like a setting, but only the coordinator sets it (rule 78).
 LONGEST_ELECTION_MS: Final = ELECTION_MS._replace(name="longest_election_ms")

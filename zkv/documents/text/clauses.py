@@ -4,42 +4,49 @@ from typing import NamedTuple
 
 from zkv.documents.meter import each
 from zkv.documents.text.fields import Vocabulary
-from zkv.documents.text.words import words
+from zkv.documents.text.words import ends_within_word, words
 
 
 class Clause(NamedTuple):
-    """Selects the words with this `term`, and those whose spelling or term begins with `prefix`. Either can be None.
+    """Selects the words with this `term`, and those whose spelling or term is `spelling`. Either can be None.
 
-    A document matches only if it has a word for each clause that `is_required`. Stop words do not count for that.
+    With `is_prefix`, the latter only need to begin with `spelling`. No clause selects a stop word. A document matches
+    only if it has a word for each clause that `is_required`.
     """
 
     term: str | None
-    prefix: str | None = None
+    spelling: str | None = None
     is_required: bool = False
+    is_prefix: bool = False
 
     def score(self, found: Vocabulary) -> float:
         """Return the best score among the terms of the selected words, or 0 if the document has none."""
         own = 0.0 if self.term is None else found.scores.get(self.term, 0.0)
-        if (prefix := self.prefix) is None:
+        if (typed := self.spelling) is None:
             return own
-        completions = [
+        fits = str.startswith if self.is_prefix else str.__eq__
+        others = [
             found.scores[term]
             for term, spelling, is_stop_word in each(found.words)
-            if (spelling.startswith(prefix) or term.startswith(prefix)) and not is_stop_word
+            if (fits(spelling, typed) or fits(term, typed)) and not is_stop_word
         ]
-        return max([own, *completions])
+        return max([own, *others])
 
 
 def typed_clauses(text: str, language: str) -> list[Clause]:
     """Return the clauses for what a user has typed into a search box. The last word is a prefix.
 
-    All are required, except a last stop word after other words. That can also stand for itself, which no index has.
+    Stop words are left out, unless one is still being typed or there is no other word. All clauses are required,
+    except that of such a stop word after other words. It can also stand for itself, which no index has.
     """
     found = [word for word in words(text, language) if word.spelling]
-    if not found:
+    kept = [word for word in found if not word.is_stop_word]
+    if found and found[-1].is_stop_word and (not kept or ends_within_word(text, language)):
+        kept.append(found[-1])
+    if not kept:
         return []
-    *earlier, last = found
-    clauses = [Clause(term, None, True) for term in sorted({one.term for one in earlier if not one.is_stop_word})]
+    *earlier, last = kept
+    clauses = [Clause(word.term, word.spelling, True) for word in sorted(set(earlier))]
     if last.is_stop_word:
-        return [*clauses, Clause(None, last.spelling, not clauses)]
-    return [*clauses, Clause(last.term, last.spelling, True)]
+        return [*clauses, Clause(None, last.spelling, not clauses, True)]
+    return [*clauses, Clause(last.term, last.spelling, True, True)]

@@ -37,6 +37,9 @@ class TextFields:
         self._weights: Mapping[str, int] = options["weights"]
         self._override: str = options["language_override"]
         self._has_all = ALL_FIELDS in self._weights
+        dotted = [path for path in each(self._weights) if "." in path]
+        self._parents = {path[:at] for path in each(dotted) for at, one in enumerate(path) if one == "."}
+        self._paths = {*self._weights, *self._parents}
 
     def texts(self, document: Mapping[str, Any]) -> Iterator[Text]:
         """Yield the indexed strings. Raises DocumentError if the document names an unknown language."""
@@ -46,7 +49,7 @@ class TextFields:
         if self._override in document:
             language = _language(document[self._override])
         for name, value in each(document.items()):
-            if not self._has_all or name != self._override:
+            if name != self._override if self._has_all else prefix + name in self._paths:
                 yield from self._in_value(value, prefix + name, language)
 
     def _in_value(self, value: object, path: str, language: str) -> Iterator[Text]:
@@ -62,7 +65,7 @@ class TextFields:
 
     def _is_within(self, path: str) -> bool:
         """Whether the text index can cover fields below this path."""
-        return self._has_all or any(one.startswith(f"{path}.") for one in each(self._weights))
+        return self._has_all or path in self._parents
 
 
 def vocabulary(texts: Iterable[Text]) -> Vocabulary:

@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
+from zkv.documents.query.sort import TIES
 from zkv.documents.text.search import TextSearch, search_of, with_search
 from zkv.documents.values.metadata import Metadata, is_inclusion
 
@@ -17,6 +18,17 @@ SCORE_FIELD: Final = _SCORE.field
 def uses_score(spec: Any) -> bool:
     """Return whether a sort, a projection or a stage needs the score."""
     return _SCORE.is_used(spec)
+
+
+def sorts_by_score(sort: Spec) -> bool:
+    """Return whether a sort puts the best scores first. That of a pipeline uses SCORE_FIELD."""
+    return next(iter(_SCORE.sort(sort).items()), None) == (SCORE_FIELD, -1)
+
+
+def orders_ties_by_id(sort: Spec, *, is_by_bytes: bool) -> bool:
+    """Return whether a sort by the score orders equal ones as their encoded `_id`s. `is_by_bytes`: `_id` sorts so."""
+    second = list(sort.items())[1:2]
+    return second in ([], [(TIES, 1)]) or (is_by_bytes and second == [("_id", 1)])
 
 
 def sorted_path(path: str, direction: Any) -> str:

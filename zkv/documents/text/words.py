@@ -87,6 +87,11 @@ def words(text: str, language: str, sensitivity: Sensitivity = INSENSITIVE) -> I
         yield (_cached_word if len(word) <= _CACHED_LENGTH else _word)(word, language, sensitivity)
 
 
+def ends_within_word(text: str, language: str) -> bool:
+    """Return whether a further letter would continue the last word of the text."""
+    return _words(is_english=language == "english").match(text[-1:]) is not None
+
+
 def comparable(text: str, language: str, sensitivity: Sensitivity) -> str:
     """Return the text in lower case and without diacritics, except for what `sensitivity` distinguishes."""
     parts = []

@@ -92,6 +92,11 @@ def decoded_key(encoded: bytes) -> object:
     return None
 
 
+def decoded_double(encoded: bytes, *, descending: bool = False) -> float:
+    """Decode the key of a float."""
+    return _double_at(encoded.translate(_FLIPPED) if descending else encoded, 1)
+
+
 def leading_texts(keys: Iterable[bytes], *, descending: bool = False) -> list[str]:
     """Decode the string with which each key begins. A shortened string gives another text."""
     if descending:

@@ -9,8 +9,9 @@ from zkv.client.runners import run_async
 from zkv.core.client.steps import Steps
 from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue
-from zkv.documents.store.catalogue.index_library_versions import needs_table
-from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.catalogue.index_library_versions import is_ranked, needs_table, own_library
+from zkv.documents.store.layout.collection import Index, Namespace
+from zkv.documents.text.search import BY_SCORE, search_filter
 from zkv.lab.loads.driver import DATABASE, Document
 from zkv.lab.loads.load import Step, expect, persist
 from zkv.lab.loads.mongo_indexes import allowed, validate
@@ -26,13 +27,26 @@ def _filters(word: str) -> list[Document]:
     return [{"$text": {"$search": f"{word}s"}}, {"body.words": word.upper()}]
 
 
+def _best(words: Sequence[str], limit: int) -> list[Document]:
+    """Return the commands for the best notes with any of the words, and with all."""
+    filters = [{"$text": {"$search": " ".join(words)}}, search_filter(" ".join(words)[:-1])]
+    return [
+        {"find": "notes", "filter": one, "projection": BY_SCORE, "sort": BY_SCORE, "limit": limit} for one in filters
+    ]
+
+
+def _in_older_form(index: Index) -> Index:
+    if index.is_ready and is_ranked(index):
+        return index._replace(library=own_library(index._replace(library="")))
+    return index._replace(library="") if index.is_ready and needs_table(index) else index
+
+
 def _make_approximate() -> Steps[None]:
-    """Make the collated indexes of the empty collection approximate, so that gateways rebuild them."""
+    """Make the empty collection's collated indexes approximate and its text index plain, so gateways rebuild them."""
     catalogue = Catalogue(environment, ALL_RIGHTS)
     notes = yield from catalogue.current(Namespace(DATABASE, "notes"))
     assert notes is not None
-    indexes = [one._replace(library="") if one.is_ready and needs_table(one) else one for one in notes.indexes]
-    yield from catalogue.change_indexes(notes, indexes)
+    yield from catalogue.change_indexes(notes, list(map(_in_older_form, notes.indexes)))
 
 
 class Text(MongoLoad):
@@ -49,13 +63,13 @@ class Text(MongoLoad):
             await run_async(self.driver.client.ask, _make_approximate())
 
     def steps(self) -> Sequence[Step]:
-        """Return the steps of two writers and a searcher."""
-        return [self._write, self._write, self._search]
+        """Return the steps of two writers and two searchers."""
+        return [self._write, self._write, self._search, self._rank]
 
     async def _write(self) -> None:
         where = {"_id": f"{self.rng.choice(('note', 'NOTE'))}{self.rng.randrange(_DOCUMENTS)}"}
         delete = {"delete": "notes", "deletes": [{"q": where, "limit": 1}]}
-        upsert = update("notes", where, {"$set": {"body.words": self.rng.sample(_WORDS, 2)}}, upsert=True)
+        upsert = update("notes", where, {"$set": {"body.words": self.rng.choices(_WORDS, k=3)}}, upsert=True)
         with allowed(11000):
             await self.write(delete if self.rng.random() < 0.25 else upsert)
 
@@ -64,6 +78,11 @@ class Text(MongoLoad):
         found = await self.read({"find": "notes", "filter": self.rng.choice(_filters(word)), "batchSize": 2})
         expect([note for note in found if word not in note["body"]["words"]], [], f"the results without {word}")
         expect(len({note["_id"] for note in found}), len(found), "the number of different results")
+
+    async def _rank(self) -> None:
+        found = await self.read(self.rng.choice(_best(self.rng.sample(_WORDS, self.rng.randint(1, 2)), 2)))
+        ranks = [(-note["score"], note["_id"]) for note in found]
+        expect(ranks, sorted({one for one in ranks if one[0]}), "the ranks of the best notes")
 
     async def check(self) -> None:
         """Validate the collection, and compare the results of both indexes with a scan."""
@@ -80,3 +99,6 @@ class Text(MongoLoad):
             for filter in _filters(word):
                 found = await self.read({"find": "notes", "filter": filter})
                 expect(sorted(note["_id"] for note in found), wanted, f"the results of {filter}")
+            for command in _best([word, _WORDS[0]], 2):
+                ranking = await self.read(command | {"limit": 0})
+                expect(await self.read(command), ranking[:2], f"the best results of {command['filter']}")

@@ -3,14 +3,18 @@
 A process states its protocol to the leading coordinator only. A new leader therefore does not know the protocol of a
 process that is down. So the replicated state records the protocol once all processes have stated it. An upgraded
 process never goes back, because the older release refuses its data directory.
+
+No process knows the protocols of all clients. So the setting OLDEST_CLIENT rises only by `zkv upgrade finish`, or in a
+new cluster.
 """
 
 from collections.abc import Callable, Collection, Mapping
 
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.changeset import Changeset
-from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.coordinator.state.state import CoordinatorState, Counters
 from zkv.core.protocol import versions
+from zkv.core.protocol.settings import OLDEST_CLIENT
 from zkv.ids import NodeId
 
 
@@ -36,7 +40,13 @@ class ClusterProtocol:
 
         If an older node joins, the record is lowered until that node is upgraded.
         """
-        changeset.put_protocol(self._wanted([info.node for info in changeset.nodes()]))
+        nodes = [info.node for info in changeset.nodes()]
+        protocol = self._wanted(nodes)
+        changeset.put_protocol(protocol)
+        oldest = protocol or versions.PROTOCOL_VERSION
+        is_new = nodes and self._state.counters.table == Counters().table  # it has never had a table
+        if is_new or oldest < changeset.tuning.oldest_client:
+            changeset.choose(OLDEST_CLIENT, oldest)
 
     def _of_coordinators(self) -> dict[str, int]:
         """Return the protocol that each other coordinator has stated.

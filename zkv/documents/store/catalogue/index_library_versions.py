@@ -6,15 +6,19 @@ Such an index records the version. A gateway with another version neither reads 
 
 An approximate index has the keys of `collation.approximate_keys`, and records no version. All gateways can
 maintain its entries, but no query uses them to compare strings.
+
+The version also names the form of a text index. So a process that knows only the plain form leaves a ranked one alone.
 """
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 from zkv.documents.collation import icu, parse_collation, table
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.collection import ID_INDEX, Index
 from zkv.documents.text import languages
+
+_RANKED: Final = "zkv 0.9.0 and "  # precedes the library; the error of a process without this form asks for both
 
 
 class OtherLibrary(DocumentError):
@@ -27,10 +31,30 @@ def own_library(index: Index) -> str:
     Raises DocumentError if the library is not installed.
     """
     if index.kind == "text":
-        return f"Snowball {languages.stemmers_version()}"
+        return f"{_RANKED if is_ranked(index) else ''}Snowball {languages.stemmers_version()}"
     if (collation := index.declared_collation) is None:
         return ""
     return f"ICU {icu.version()}" if collation.of_icu else table.VERSION
+
+
+def is_ranked(index: Index) -> bool:
+    """Whether this is a text index with the entries of `indexes.ranked_text`."""
+    return index.library.startswith(_RANKED)
+
+
+def can_become_ranked(index: Index) -> bool:
+    """Whether this is a plain text index that may be ranked. A unique one needs equal entries for equal terms."""
+    return index.kind == "text" and not is_ranked(index) and not index.is_unique
+
+
+def as_ranked(index: Index) -> Index:
+    """Return the definition of a text index in the ranked form, if it can have that. Other indexes stay the same."""
+    return index._replace(library=_RANKED + index.library) if can_become_ranked(index) else index
+
+
+def awaits_ranking(index: Index) -> bool:
+    """Whether this process can rebuild the index in the ranked form, and no such rebuild has failed."""
+    return can_become_ranked(index) and is_readable(index) and not index.failed_renewal
 
 
 def needs_table(index: Index) -> bool:
@@ -79,6 +103,9 @@ def warning_of(index: Index) -> str:
     """Return the warning of `validate` for an index that is approximate or whose rebuild has failed, or else ""."""
     if not (index.is_approximate or index.failed_renewal):
         return ""
+    if index.kind == "text" and is_readable(index):
+        remedy = "correct or delete these documents, then run collMod on the collection"
+        return f"the index {index.name} ranks no search; {failure_of(*index.failed_renewal)}; {remedy}"
     return f"the index {index.name} serves no comparison of strings; {_remedy(index)}"
 
 

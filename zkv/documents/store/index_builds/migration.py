@@ -13,7 +13,9 @@ from typing import Final, NamedTuple
 from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.catalogue import check, read_rows
+from zkv.documents.store.catalogue.index_library_versions import awaits_ranking
 from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.index_builds import rebuilds
 from zkv.documents.store.index_builds.builds import await_build, remove, try_build
 from zkv.documents.store.index_builds.declarations import Specs, definitions
 from zkv.documents.store.index_builds.duplicates import DuplicateFinder
@@ -128,6 +130,16 @@ class IndexMigration:
                 yield from try_build(self._state, collection, [_beside_others(collection, unbuilt[0])], first)
             elif (yield from self._switch(collection, wanted)):
                 return
+
+    def rank_text_indexes(self, *, writes: bool) -> Steps[list[str]]:
+        """Name the plain text indexes that may get the ranked form. With `writes`, rebuild them."""
+        collection = yield from self._state.catalogue.current(self._namespace)
+        if collection is None:
+            return []
+        names = [one.name for one in (yield from rebuilds.due(collection)) if awaits_ranking(one)]
+        if names and writes:
+            yield from rebuilds.renew(self._state, collection)
+        return names
 
     def unknown(self) -> Steps[list[Index]]:
         """Return the undeclared indexes that no migration has found in the code. So nothing shows that they left it."""

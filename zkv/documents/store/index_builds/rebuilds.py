@@ -1,30 +1,38 @@
-"""Rebuilds an index that is approximate, or whose entries come from an older version of a library.
+"""Rebuilds an index that is approximate, a plain text index, or one that an older version of a library has computed.
 
-The new index is built beside the old one, and replaces it in one commit. If the old index is approximate, writes
-maintain both. Otherwise no gateway has both versions of the library, so writes that would change the entries are
-refused meanwhile. In both cases a unique index stays unique.
+The new index is built beside the old one, and replaces it in one commit. In the first two cases, writes maintain both.
+Otherwise no gateway has both versions of the library, so writes that would change the entries are refused meanwhile.
+In all cases a unique index stays unique.
 
 If the build fails, the old index stays and records the error. The rebuild is tried again only with a still newer
 library, or after a `collMod`.
 """
 
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.catalogue.index_library_versions import failure_of, is_outdated, own_library
+from zkv.documents.store.catalogue.index_library_versions import awaits_ranking, failure_of, is_outdated, own_library
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds.builds import begin_build
+from zkv.documents.store.index_builds.text_forms import may_rank
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.requests import Steps
 
 
 def outdated(collection: Collection) -> list[Index]:
-    """The indexes that this process can rebuild with a newer library. There are none while another build runs."""
-    return list(filter(is_outdated, collection.indexes)) if all(one.is_ready for one in collection.indexes) else []
+    """The indexes that this process could rebuild. There are none while another build runs."""
+    found = [one for one in collection.indexes if is_outdated(one) or awaits_ranking(one)]
+    return found if all(one.is_ready for one in collection.indexes) else []
+
+
+def due(collection: Collection) -> Steps[list[Index]]:
+    """The `outdated` indexes, without those whose only gain would be a form that the cluster does not allow yet."""
+    found = outdated(collection)
+    return found if all(map(is_outdated, found)) or (yield from may_rank()) else list(filter(is_outdated, found))
 
 
 def renew(state: StoreState, collection: Collection) -> Steps[None]:
-    """Rebuild the outdated indexes, one at a time. Raises DocumentError if one fails, as for duplicate keys."""
-    for number in [index.number for index in outdated(collection)]:
+    """Rebuild the indexes that are `due`, one at a time. Raises DocumentError if one fails, as for duplicate keys."""
+    for number in [index.number for index in (yield from due(collection))]:
         current = yield from state.catalogue.follow(collection)
         old = current.index_numbered(number) if current is not None else None
         if current is None or old is None or old not in outdated(current):

@@ -10,10 +10,12 @@ from typing import Any, NamedTuple
 from zkv.core.formats import apps, tenants
 from zkv.core.shard.commands import PutIf
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.catalogue.index_library_versions import as_ranked, is_ranked
 from zkv.documents.store.catalogue.outlines import Outline, outlines_in
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.templates import BLANK, Template, TemplateIndex, read_template, template_key
 from zkv.documents.store.index_builds.declarations import Specs, definitions
+from zkv.documents.store.index_builds.text_forms import in_best_form
 from zkv.documents.store.indexes.declared import (
     fingerprint,
     is_enforced,
@@ -37,7 +39,7 @@ class Wanted(NamedTuple):
 
 def replace_template(state: StoreState, namespace: Namespace, wanted: Wanted, *, prune: bool) -> Steps[None]:
     """Store the declarations of a migration. Raises DocumentError if its indexes are invalid."""
-    indexes = _defined(wanted.specs, is_migrated=True)
+    indexes = yield from _in_best_form(_defined(wanted.specs, is_migrated=True))
     declared = {fingerprint(one.definition) for one in indexes}
 
     def replaced(old: Template) -> Template:
@@ -46,7 +48,7 @@ def replace_template(state: StoreState, namespace: Namespace, wanted: Wanted, *,
         retired = old.retired.union(fingerprint(one.definition) for one in old.indexes if prune) - declared
         return Template(indexes, wanted.records, wanted.outlines, retired, True, old.version)
 
-    return _change(state, namespace, replaced)
+    yield from _change(state, namespace, replaced)
 
 
 def add_to_template(state: StoreState, namespace: Namespace, wanted: Wanted) -> Steps[None]:
@@ -56,7 +58,7 @@ def add_to_template(state: StoreState, namespace: Namespace, wanted: Wanted) -> 
     recent, key = (yield from placements.recent_template(namespace)), encode({"": wanted.specs})
     if (key, wanted.outlines) in recent.offered:
         return
-    indexes = _defined(wanted.specs, is_migrated=False)
+    indexes = yield from _in_best_form(_defined(wanted.specs, is_migrated=False))
 
     def extended(old: Template) -> Template:
         present = [one.definition for one in old.indexes]
@@ -79,7 +81,10 @@ def in_collation(options: Mapping[str, Any], template: Template) -> Template:
     if "collation" not in options:
         return template
     specs = [{"collation": options["collation"], **one.spec} for one in template.indexes]
-    return template._replace(indexes=_defined(specs, is_migrated=False))
+    indexes = _defined(specs, is_migrated=False)
+    if any(is_ranked(one.definition) for one in template.indexes):
+        indexes = tuple(one._replace(definition=as_ranked(one.definition)) for one in indexes)
+    return template._replace(indexes=indexes)
 
 
 def require_declared_indexes(state: StoreState, source: Namespace, target: Namespace) -> Steps[None]:
@@ -114,6 +119,11 @@ def _defined(specs: Specs, *, is_migrated: bool) -> tuple[TemplateIndex, ...]:
         records = (*optional, *reading_fingerprints(index, specs))
         found.append(TemplateIndex(dict(spec), index._replace(is_ready=True, build=0), records, is_migrated))
     return tuple(found)
+
+
+def _in_best_form(indexes: tuple[TemplateIndex, ...]) -> Steps[tuple[TemplateIndex, ...]]:
+    defined = yield from in_best_form([one.definition for one in indexes])
+    return tuple(one._replace(definition=index) for one, index in zip(indexes, defined, strict=True))
 
 
 def _change(state: StoreState, namespace: Namespace, change: Callable[[Template], Template]) -> Steps[None]:

@@ -12,8 +12,9 @@ from zkv.documents.collation.scopes import filter_in
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, ordered, tick
 from zkv.documents.query import Filter, compile_filter
-from zkv.documents.store.catalogue.index_library_versions import require_readable
+from zkv.documents.store.catalogue.index_library_versions import is_ranked, require_readable
 from zkv.documents.store.indexes.kinds import KINDS
+from zkv.documents.store.indexes.ranked_text import ranked_entries
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import NOT_NULL, Index
@@ -91,10 +92,12 @@ def _entries(index: Index, document: Document, replaced: Document | None) -> Ent
             return NO_ENTRIES
     if (scalar := scalar_entry(index, document)) is not None:
         return Entries(frozenset((scalar,)), False)
+    if index.kind and is_ranked(index):
+        ranked = ranked_entries(index, document)
+        _check_count(index, len(ranked))
+        return Entries(frozenset(map(shortened, each(ranked))), len(ranked) > 1)
     found = _values_of_kind(index, document, replaced) if index.kind else _ordinary_values(index, document)
-    if len(found) > limits.INDEX_ENTRIES_MAX:
-        what = f"the document has {len(found)} entries in the index {index.name}"
-        raise DocumentError(f"{what}; the maximum is {limits.INDEX_ENTRIES_MAX}", Code.CannotCreateIndex)
+    _check_count(index, len(found))
     encoded = [
         [encode_key(value, descending=descending) for value, (_, descending) in zip(values, index.fields, strict=True)]
         for values in each(found)
@@ -106,6 +109,12 @@ def _entries(index: Index, document: Document, replaced: Document | None) -> Ent
     columns = zip(*encoded, strict=True) if len(found) > 1 else ()
     array_places = [place for place, column in enumerate(columns) if len(set(column)) > 1]
     return Entries(frozenset(map(shortened, joined)), len(found) > 1 or is_long, array_places)
+
+
+def _check_count(index: Index, count: int) -> None:
+    if count > limits.INDEX_ENTRIES_MAX:
+        what = f"the document has {count} entries in the index {index.name}"
+        raise DocumentError(f"{what}; the maximum is {limits.INDEX_ENTRIES_MAX}", Code.CannotCreateIndex)
 
 
 def _is_plainly_not_null(filter: Mapping[str, Any], document: Document) -> bool:

@@ -1,6 +1,7 @@
-"""Defines text indexes. A document has one entry for each term of its texts.
+"""Defines text indexes. In the plain form, a document has one entry for each term of its texts.
 
-In a compound index, the entry also has the values of the key's other fields, before and after the term.
+`ranked_text` has the other form. In a compound index, an entry also has the values of the key's other fields, before
+and after the term.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -17,7 +18,7 @@ from zkv.documents.text.languages import language_named
 from zkv.documents.values.order import is_string
 
 TERM: Final = "_fts"  # the column of the terms
-_SCORE: Final = "_ftsx"  # only in the key pattern: scores are computed from the documents
+_SCORE: Final = "_ftsx"  # only in the key pattern
 _VERSION: Final = 3
 _WEIGHT_MAX: Final = 99_999
 

@@ -12,6 +12,7 @@ from zkv.documents.query.sort import TIES
 from zkv.documents.store.indexes.entries import KEPT_BYTES
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.sources.sources import KeyRange, Scan
+from zkv.documents.text.scores import orders_ties_by_id, sorts_by_score
 from zkv.documents.values.keys import encode_key, encoded_size
 
 Position = Mapping[str, Any]  # by the path of each field of a sort, the value by which one document is sorted
@@ -19,6 +20,9 @@ Position = Mapping[str, Any]  # by the path of each field of a sort, the value b
 
 def from_position(plan: Plan, sort: Mapping[str, Any], position: Position) -> Plan:
     """Return a plan that reads at least those documents of this one that are at or after the position."""
+    if plan.ranked is not None and sorts_by_score(sort) and type(score := position[next(iter(sort))]) is float:
+        last_id = encode_key(position[TIES]) if orders_ties_by_id(sort, is_by_bytes=False) else b""
+        return plan._replace(ranked=plan.ranked._replace(after=(-score, last_id)))
     if not plan.is_sorted or plan.reader is not None:
         return plan
     if plan.scans:

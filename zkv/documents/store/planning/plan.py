@@ -15,6 +15,7 @@ from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import CompleteSource
 from zkv.documents.store.sources.merged_entries import MergedEntries, merged_scans
 from zkv.documents.store.sources.ordered_source import OrderedSource
+from zkv.documents.store.sources.ranked_source import RankedScans, RankedSource
 from zkv.documents.store.sources.sorted_entries import SortedEntries
 from zkv.documents.store.sources.sources import (
     BucketSource,
@@ -59,6 +60,7 @@ class Plan(NamedTuple):
     - `is_bounded`: the query has `min` or `max`.
     - `raw_test`: a prefilter for the scan of `of_ids`. Documents that fail it are not decoded.
     - `passes`: how often an unsorted plan reads its index entries. Each document still comes once.
+    - `ranked`: a way to read only the best or the common documents of `scans`, which are those of a text index.
     """
 
     reader: Reader | None = None
@@ -73,6 +75,7 @@ class Plan(NamedTuple):
     is_bounded: bool = False
     raw_test: RawTest | None = None
     passes: int = 1
+    ranked: RankedScans | None = None
 
     @property
     def indexes(self) -> Sequence[Index]:
@@ -80,6 +83,8 @@ class Plan(NamedTuple):
         if self.reader is not None:
             return self.reader.indexes
         scans = [scan for plan in (self, *self.parts) for scan in plan.scans]
+        if self.ranked is not None:
+            scans += self.ranked.filters
         return tuple({scan.by.number: scan.by for scan in scans}.values())
 
     @property
@@ -117,6 +122,9 @@ class Plan(NamedTuple):
             return self.reader.source(opened, run_all)
         if self.passes > 1:
             return self._in_passes(opened, run_all)
+        if self.ranked is not None:
+            filters = [Plan(scans=(scan,)).entries(opened, run_all) for scan in self.ranked.filters]
+            return RankedSource(opened, self.ranked, filters, run_all)
         if self.parts:
             return ChainedSource([part.source(opened, None, run_all, None) for part in self.parts], overlap=True)
         if self.ids is not None:
@@ -163,7 +171,7 @@ class Plan(NamedTuple):
         return sources
 
     def _in_passes(self, opened: OpenCollection, run_all: RunAll) -> Source:
-        once = self._replace(passes=1)
+        once = self._replace(passes=1, ranked=None)
         passes = [[] if self.parts else once.entries(opened, run_all) for _ in range(self.passes)]
         for entries in passes[1:]:
             for source in entries:

@@ -7,22 +7,31 @@ from typing import Any, Final
 from zkv.core.shard.key_layout import Row
 from zkv.documents.collation import Collation, without_strings
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.meter import each
 from zkv.documents.query import intervals
-from zkv.documents.store.catalogue.index_library_versions import is_readable
+from zkv.documents.store.catalogue.index_library_versions import is_ranked, is_readable
+from zkv.documents.store.indexes.companions import without_hidden
+from zkv.documents.store.indexes.ranked_text import beginnings, has_exact_entries, with_score_column
 from zkv.documents.store.indexes.text import TERM, TEXT
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.planning.index_ranges import use_index
+from zkv.documents.store.planning.index_ranges import WHOLE_LENGTH_MAX, IndexUse, has_all, joined, use_index
 from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.planning.plan import Plan
-from zkv.documents.store.sources.sources import Scan
+from zkv.documents.store.sources.ranked_source import RankedScans
+from zkv.documents.store.sources.sources import KeyRange, Scan
+from zkv.documents.text.clauses import Clause
 from zkv.documents.text.fields import TextFields
-from zkv.documents.text.scores import SCORE_FIELD
+from zkv.documents.text.scores import SCORE_FIELD, sorts_by_score
 from zkv.documents.text.search import TextSearch, is_required, search_of
+from zkv.documents.values import encode_key
 
 Spec = Mapping[str, Any]
 
 _NO_PLAN: Final = 291
+_NOTHING: Final = Plan(ids=(), is_sorted=True)
+_UNITED_MAX: Final = 32  # `$text` with more terms reads all matches, because a ranking tries each term on each
+_FILTERS_MAX: Final = 3  # other indexes that a search reads
 _SCORE_PREFIX: Final = b"\x01%b\0" % SCORE_FIELD.encode()  # of BSON: the type double, and the name
 
 
@@ -42,14 +51,65 @@ def text_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collat
         raise no_text_index()
     search.use(TextFields(index.options))
     _require_prefix(index, spec)
-    terms = [one.term for one in search.clauses if one.prefix is None]
-    wanted = {**(spec if collation is None else without_strings(spec)), TERM: {"$in": terms}}
-    found = use_index(index._replace(kind="", is_multikey=True), wanted, {})
-    if found is None:
+    by_bytes = spec if collation is None else without_strings(spec)
+    if not has_all(index, by_bytes):
         raise DocumentError("the query does not imply the partialFilterExpression of the text index", _NO_PLAN)
-    if not is_required(spec) or not is_readable(index) or (search.clauses and not terms):
+    if not is_required(spec) or not is_readable(index):
         return Plan()
-    return Plan(scans=(Scan(index, found.ranges),)) if found.ranges else Plan(ids=(), is_sorted=True)
+    if not search.clauses:
+        return _NOTHING
+    if not is_ranked(index):
+        return _plain_plan(index, by_bytes, search.clauses)
+    plan = _ranked_plan(index, by_bytes, search.clauses, is_by_score=sorts_by_score(sort))
+    if plan.ranked is None or len(spec) == 1:
+        return plan
+    return plan._replace(ranked=plan.ranked._replace(filters=_filters(collection, by_bytes)))
+
+
+def _plain_plan(index: Index, spec: Spec, clauses: Sequence[Clause]) -> Plan:
+    """Plan on an index that has only terms. It cannot find words by their spelling."""
+    if any(clause.spelling is not None for clause in clauses):
+        return Plan()
+    terms = {"$in": [clause.term for clause in clauses]}
+    found = _use(index._replace(kind="", is_multikey=True), {**spec, TERM: terms})
+    return Plan(scans=(Scan(index, found.ranges),)) if found.ranges else _NOTHING
+
+
+def _ranked_plan(index: Index, spec: Spec, clauses: Sequence[Clause], *, is_by_score: bool) -> Plan:
+    """Plan on a ranked index. The `scans` have all matches, and `ranked` is set if it can read fewer documents."""
+    columns, place = with_score_column(index), index.fields.index((TERM, False))
+    found = _use(columns, {**spec, TERM: ""})
+    if not found.ranges:
+        return _NOTHING
+    if found.points <= place or len(found.ranges[0].low) >= WHOLE_LENGTH_MAX:  # the place of the term is unknown
+        return Plan(scans=(Scan(index, _use(columns._replace(fields=columns.fields[:place]), spec).ranges),))
+    before, later_fields = found.ranges[0].low.removesuffix(encode_key("")), len(index.fields) - place - 1
+
+    def scan_of(some: Sequence[Clause]) -> Scan:
+        lows = [before + one for clause in each(some) for one in beginnings(clause)]
+        return Scan(index, joined(KeyRange(low, low + b"\xff") for low in each(lows)), test=found.test)
+
+    required = [clause for clause in clauses if clause.is_required]
+    plan = Plan(scans=(scan_of(required[:1] or clauses),))
+    can_rank = (required or len(clauses) <= _UNITED_MAX) and all(map(has_exact_entries, clauses))
+    if not can_rank or not (is_by_score or required):
+        return plan
+    scans = [scan_of([one])._replace(skipped=len(before), skipped_fields=later_fields) for one in clauses]
+    return plan._replace(ranked=RankedScans(tuple(zip(scans, [one.is_required for one in clauses], strict=True))))
+
+
+def _use(index: Index, spec: Spec) -> IndexUse:
+    found = use_index(index, spec, {}, is_hinted=True)
+    assert found is not None
+    return found
+
+
+def _filters(collection: Collection, spec: Spec) -> tuple[Scan, ...]:
+    """Return scans of the ordinary indexes that the other conditions limit most."""
+    indexes = [one for one in without_hidden(collection.usable_indexes) if not one.kind and one.collation is None]
+    uses = [use for one in indexes if (use := use_index(one, spec, {})) and (use.points or use.is_limited)]
+    uses.sort(key=lambda use: (use.points, use.is_limited), reverse=True)
+    return tuple([Scan(use.by, use.ranges, test=use.test) for use in uses[:_FILTERS_MAX]])
 
 
 def no_text_index() -> DocumentError:

@@ -371,6 +371,6 @@ class FormMatches(Matches):
         assert key is not None
         if lens.passes(documents):
             return map(key, each(documents))
-        if self._sort_key is not None and TIES in self._query.sort:  # that key needs the stored `_id` too
+        if self._sort_key is not None and (TIES in self._query.sort or paths is None):  # the stored `_id` or score
             return map(self._sort_key, decoded_page(page, None))
         return map(key, map(lens.shown, decoded_page(page, None)))

@@ -38,6 +38,7 @@ from zkv.documents.store.planning.plan_comparison import Contest, Goal
 from zkv.documents.store.planning.shapes import plans_by_shape
 from zkv.documents.store.planning.target_buckets import target_buckets
 from zkv.documents.store.planning.text_plans import no_text_index, with_scores
+from zkv.documents.store.reading.best_matches import BestMatches
 from zkv.documents.store.reading.entry_tallies import can_skip, skip_entries
 from zkv.documents.store.reading.expired_entries import begin_expiry, live_documents
 from zkv.documents.store.reading.index_gain import Counts, IndexGain, report_slow
@@ -61,6 +62,7 @@ from zkv.documents.store.sources.dropped_collection_checks import (
     read_on,
 )
 from zkv.documents.store.sources.sources import IndexSource, Source
+from zkv.documents.text.scores import sorts_by_score
 from zkv.documents.text.search import TextSearch, search_of, with_search
 from zkv.errors import ZkvError
 
@@ -616,10 +618,23 @@ class Matches:
 
     def _sort(self) -> Steps[SortedDocuments | None]:
         """Read all matching documents and sort them. Returns None if the contest has switched to another plan."""
-        found = SortedDocuments(self._left + self._skip if self._left is not None else None, self._state.disk)
+        most = self._left + self._skip if self._left is not None else None
+        found = SortedDocuments(most, self._state.disk)
+        if self._search is not None and sorts_by_score(self._query.sort):
+            return (yield from self._sort_by_score(found, BestMatches(self._search, self._query, most)))
         while not self.is_finished:
             page = yield from self._filtered_page(limits.PAGE_ROWS)
             found.add(page, self._sort_keys(page))
             if self._contest is not None and not self.is_finished and (yield from self._review()):
                 return None
+        return found
+
+    def _sort_by_score(self, found: SortedDocuments, best: BestMatches) -> Steps[SortedDocuments]:
+        """Read only the matches that can be among the results, if the source tells that. A search has no contest."""
+        assert self._opened is not None
+        self._page_rows = min(self._page_rows, best.wanted)
+        while not self.is_finished:
+            page = yield from self._filtered_page(best.wanted)
+            found.add(page, best.keys(page, self._sort_keys(page)))
+            self.is_finished = self.is_finished or best.is_complete_with(page, self._opened.best_unread)
         return found

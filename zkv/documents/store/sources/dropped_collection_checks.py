@@ -53,6 +53,7 @@ class OpenCollection:
     `catalogue`, a confirmed read survives changes that leave its `indexes` in place. Without one, any change raises
     ChangedCollection.
 
+    - `best_unread`: a source that knows it sets the best rank of its remaining documents: see `text.ranking`.
     - `buckets`: the buckets that can have the documents which the read wants.
     - `expired`: the encoded `_id`s whose entries the sources leave out. If it is None, any entry can be that of an
       expired document, so no entry may stand in for its document.
@@ -69,6 +70,7 @@ class OpenCollection:
     __slots__ = (
         "_catalogue",
         "_unchecked",
+        "best_unread",
         "buckets",
         "collection",
         "expired",
@@ -83,6 +85,7 @@ class OpenCollection:
     )
 
     def __init__(self, collection: Collection, catalogue: Catalogue | None = None, buckets: Sequence[int] = ()) -> None:
+        self.best_unread: tuple[float, bytes] | None = None
         self.buckets = buckets or range(len(collection.prefixes))
         self.found_in: dict[bytes, int] = {}
         self.collection = collection

@@ -1,0 +1,30 @@
+"""Collections with a text index of either form, and searches in them."""
+
+from typing import Any
+
+from tests.documents.store.shop import USERS, Shop
+from zkv.core.protocol.versions import PROTOCOL_VERSION
+from zkv.core.shardmap.messages import ClusterSettings
+from zkv.documents.store.catalogue.index_library_versions import is_ranked
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.text.search import BY_SCORE
+
+
+def set_old_clients(shop: Shop, *, may_write: bool) -> None:
+    """Begin or finish an upgrade."""
+    shop.memory.tuning = ClusterSettings(oldest_client=PROTOCOL_VERSION - may_write)
+
+
+def forms(shop: Shop, namespace: Namespace = USERS) -> list[str]:
+    """The forms of the text indexes, also of those that are not ready."""
+    collection = shop.run(shop.new_client()._state.catalogue.current(namespace))
+    return ["ranked" if is_ranked(one) else "plain" for one in collection.indexes if one.kind == "text"]
+
+
+def work_of_best(shop: Shop, filter: dict[str, Any], limit: int = 20) -> tuple[int, int, int]:
+    """The numbers of results, of documents read and of entries read."""
+    matches, found = Matches(shop.client._state, USERS, Query(filter, BY_SCORE, limit=limit)), 0
+    while not matches.is_finished:
+        found += len(shop.run(matches.next_page()))
+    return found, matches.documents_examined, matches.keys_examined

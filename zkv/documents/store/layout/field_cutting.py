@@ -8,7 +8,8 @@ in the list of fields and in a kept value. Nothing reads the inside of a value t
 """
 
 from collections.abc import Collection, Iterable, Sequence
-from itertools import accumulate, compress, repeat
+from functools import lru_cache
+from itertools import accumulate, chain, compress, repeat
 from operator import add, and_, eq
 from struct import Struct, error
 from typing import Any, Final, NamedTuple
@@ -37,12 +38,14 @@ _DECODING: Final = {5: 8, 7: 3, 18: 2, 19: 10}  # binary data, ObjectId, int64, 
 _NESTED_BYTES: Final = 8  # of an object or array cost 1
 _SKIP_ALONE: Final = 6  # for one field
 _SKIP_TOGETHER: Final = 2
+_END: Final = b"\0"  # of a document, in place of a type
+_HEADS_BYTES_MAX: Final = 4_096  # of a layout, because it is cached
 
 _Field = tuple[int, bytes, int, int, int]  # its type, its name, and the offsets of its start, its value and its end
 
 
 class _Run(NamedTuple):
-    """Neighbouring fields, up to the length of the first value whose size varies, or up to the end of the document.
+    """Neighbouring fields, up to the length of the first value whose size varies, or up to the end of a layout.
 
     `struct` reads the `heads`, each of which is a type and a name, the kept values, and then that length. `heads` and
     `kept` refer to these items by position. From the end of the struct to the next run, there are `beyond` bytes
@@ -54,6 +57,7 @@ class _Run(NamedTuple):
     kept: list[int]
     beyond: int | None = None  # None: the last run
     keeps_last: bool = False
+    ends_document: bool = False
 
 
 def cut(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes] | None:
@@ -68,7 +72,7 @@ def cut(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes] | No
     gain = _gain(fields, names) / len(fields)
     if gain <= (_SKIP_TOGETHER if is_many else _SKIP_ALONE):
         return None
-    found = _by_layouts(contents, names) if is_many else [b""] * len(contents)
+    found = _by_layouts(contents, frozenset(names), fields) if is_many else [b""] * len(contents)
     if gain > _SKIP_ALONE:
         return [one or _alone(content, names) for one, content in zip(found, contents, strict=True)]
     return [one or content for one, content in zip(found, contents, strict=True)] if any(found) else None
@@ -87,11 +91,13 @@ def column(contents: Sequence[bytes], name: bytes) -> Column | None:
 
     A document in which the name may occur again is left out, because its last occurrence counts.
     """
-    runs = _runs(contents[0], (name,))
-    count = next((place for place, run in enumerate(runs, 1) if run.kept), 0)
-    if not count or contents[0].count(name + b"\0") > 1:
+    first = contents[0]
+    fields = _fields(first) or []
+    count = next((place for place, field in enumerate(fields, 1) if field[1] == name), 0)
+    runs = _runs(fields[:count], frozenset((name,)), is_whole=False) if count else ()
+    if not runs or first.count(name + b"\0") > 1:
         return None
-    (heads, values), fitting = _read(runs[:count], contents)
+    (heads, values), fitting = _read(runs, contents)
     occurrences = list(map(bytes.count, contents, repeat(name + b"\0")))
     if fitting is None and occurrences.count(1) == len(contents):
         return Column(heads[0], range(len(contents)), values)
@@ -134,22 +140,22 @@ def _alone(content: bytes, names: Collection[bytes]) -> bytes:
     return content if fields is None else enclosed(b"".join([content[field[2] : field[4]] for field in fields]))
 
 
-def _by_layouts(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes]:
-    """Cut the documents that have one of the frequent layouts. The result is empty for each other one."""
-    found = last = _together(contents, names)
+def _by_layouts(contents: Sequence[bytes], names: frozenset[bytes], fields: list[_Field]) -> list[bytes]:
+    """Cut the documents that have one of the frequent layouts, and return b"" for others. `fields` are of the first."""
+    found = last = _together(contents, names, fields)
     for _ in range(_LAYOUTS_MAX - 1):
         if found.count(b"") < _TOGETHER_MIN or last.count(b"") * _RARE > len(last) * (_RARE - 1):
             break
         places = [place for place, one in enumerate(found) if not one]
-        last = _together([contents[place] for place in places], names)
+        last = _together([contents[place] for place in places], names, _fields(contents[places[0]]))
         for place, one in zip(places, last, strict=True):
             found[place] = one
     return found
 
 
-def _together(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes]:
-    """Cut the documents that have the layout of the first one, unless it is rare. The result is empty for others."""
-    runs = _runs(contents[0], names)
+def _together(contents: Sequence[bytes], names: frozenset[bytes], fields: list[_Field] | None) -> list[bytes]:
+    """Cut the documents with the layout of the first one's `fields`, unless it is rare. Others give b""."""
+    runs = _runs(fields, names, is_whole=True) if fields else ()
     if not runs or not _is_frequent(runs, contents):
         return [b""] * len(contents)
     pieces, fitting = _read(runs, contents)
@@ -159,8 +165,8 @@ def _together(contents: Sequence[bytes], names: Collection[bytes]) -> list[bytes
     return found if fitting is None else [one if fits else b"" for one, fits in zip(found, fitting, strict=True)]
 
 
-def _read(runs: list[_Run], contents: Sequence[bytes]) -> tuple[list[Sequence[bytes]], Iterable[bool] | None]:
-    """Read the first runs of a layout, or all. Returns the columns of the kept heads and values, and which fit.
+def _read(runs: Sequence[_Run], contents: Sequence[bytes]) -> tuple[list[Sequence[bytes]], Iterable[bool] | None]:
+    """Read the runs of a layout. Returns the columns of the kept heads and values, and which fit.
 
     The second result is None if all documents have that layout. The columns mean nothing for the others.
     """
@@ -172,17 +178,20 @@ def _read(runs: list[_Run], contents: Sequence[bytes]) -> tuple[list[Sequence[by
     checks: list[tuple[Sequence[Any], Sequence[Any]]] = []  # for each document: what was found, and what must be
     pieces: list[Sequence[bytes]] = []
     for run in runs:
-        columns = list(zip(*map(run.struct.unpack_from, repeat(joined), positions), strict=True))
+        # One flat list keeps no tuple alive for each document, which would start the garbage collector.
+        items = list(chain.from_iterable(map(run.struct.unpack_from, repeat(joined), positions)))
+        width = len(items) // count
         if run is runs[0]:
-            checks.append((columns[0], tuple(sizes)))
-        checks += [(columns[place], (head,) * count) for place, head in run.heads.items()]
-        pieces += [columns[place] for place in run.kept]
+            checks.append((items[::width], sizes))
+        checks += [(items[place::width], [head] * count) for place, head in run.heads.items()]
+        pieces += [items[place::width] for place in run.kept]
         size = run.struct.size
         if run.beyond is None:
-            checks.append(([position + size for position in positions], ends))
+            if run.ends_document:
+                checks.append(([position + size for position in positions], ends))
             break
         step = size + run.beyond
-        after = [position + step + length for position, length in zip(positions, columns[-1], strict=True)]
+        after = list(map(add, map(add, positions, items[width - 1 :: width]), repeat(step)))
         if run.keeps_last:
             pieces.append(_values(joined, positions, size - _LENGTH_BYTES, after, ends))
         positions = after if max(after) <= limit else list(map(min, after, ends))
@@ -190,7 +199,7 @@ def _read(runs: list[_Run], contents: Sequence[bytes]) -> tuple[list[Sequence[by
     return pieces, map(all, zip(*failed, strict=True)) if failed else None
 
 
-def _is_frequent(runs: list[_Run], contents: Sequence[bytes]) -> bool:
+def _is_frequent(runs: Sequence[_Run], contents: Sequence[bytes]) -> bool:
     """Estimate from a few documents, by their bytes alone, whether enough of them have this layout."""
     heads = [head for run in runs for head in run.heads.values()]
     sample = contents[1 : _SAMPLE + 1]
@@ -203,28 +212,38 @@ def _values(joined: bytes, positions: list[int], offset: int, after: list[int], 
     return [joined[position + offset : stop] if stop < end else b"" for position, stop, end in spans]
 
 
-def _runs(content: bytes, names: Collection[bytes]) -> list[_Run]:
-    """Describe the layout of a document. The list is empty if it has none, as a regular expression has no length."""
+def _runs(fields: list[_Field], names: frozenset[bytes], *, is_whole: bool) -> Sequence[_Run]:
+    """Describe the layout of a document's first fields, or of all. Long names and regular expressions give no runs."""
+    heads = [b"%c%b\0" % field[:2] for field in fields]
+    if sum(map(len, chain(heads, names))) > _HEADS_BYTES_MAX:
+        return ()
+    return _runs_of_heads((*heads, _END) if is_whole else tuple(heads), names)
+
+
+@lru_cache(maxsize=64)
+def _runs_of_heads(layout: tuple[bytes, ...], names: frozenset[bytes]) -> Sequence[_Run]:
     runs: list[_Run] = []
     heads: dict[int, bytes] = {}
     kept: list[int] = []
     items = ["I"]  # the size of the document
-    fields = _fields(content) or []
-    for kind, name, position, start, end in fields:
-        is_kept = name in names
-        heads[len(items)] = content[position:start]
+    for head in layout:
+        kind, is_kept = head[0], head != _END and head[1:-1] in names
+        heads[len(items)] = head
         kept += [len(items)] * is_kept
-        items.append(f"{start - position}s")
+        items.append(f"{len(head)}s")
         if kind in BESIDE_LENGTH:
             struct = Struct(f"<{''.join(items)}I")
             runs.append(_Run(struct, heads, kept, BESIDE_LENGTH[kind] - _LENGTH_BYTES, is_kept))
             items, heads, kept = [], {}, []
+        elif head == _END:
+            break
         elif kind not in FIXED_BYTES:
-            return []
+            return ()
         elif is_kept:
             kept.append(len(items))
-            items.append(f"{end - start}s")
+            items.append(f"{FIXED_BYTES[kind]}s")
         else:
-            items[-1] += f"{end - start}x"
-    last = _Run(Struct(f"<{''.join(items)}1s"), heads | {len(items): b"\0"}, kept)
-    return [*runs, last] if fields else []
+            items[-1] += f"{FIXED_BYTES[kind]}x"
+    if items:
+        runs.append(_Run(Struct(f"<{''.join(items)}"), heads, kept, ends_document=layout[-1] == _END))
+    return runs

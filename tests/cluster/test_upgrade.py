@@ -142,3 +142,22 @@ def test_continuous_backup_and_changefeed_run_while_the_nodes_are_upgraded(clust
         for number, (key, version) in enumerate(written, 1):
             assert client.get_entry(key, table="rows").version == version
             assert ((client.get_entry(key, table="restored").ttl_s or 0) + 999) // 1_000 == 9 * (number % 2)
+
+
+def test_only_an_upgraded_gateway_moves_a_collection_into_another_database(cluster: ReleasedCluster) -> None:
+    for name in ("coordinator", "node1", "node2", "node3"):
+        cluster.upgrade(name)
+    with pymongo.MongoClient(cluster.mongo_uri) as old:
+        old.admin.command("shardCollection", "shop.sharded", key={"_id": "hashed"})
+        for name in ("plain", "sharded"):
+            old.shop[name].insert_one({"_id": 1})
+            with pytest.raises(pymongo.errors.OperationFailure, match="upgrade this client or gateway"):
+                old.admin.command("renameCollection", f"shop.{name}", to=f"bank.{name}")
+            old.shop[name].insert_one({"_id": 2})
+            old.shop[name].rename(f"{name}2")
+    for name in GATEWAYS:
+        cluster.upgrade(name)
+    with pymongo.MongoClient(cluster.mongo_uri) as new:
+        for name in ("plain", "sharded"):
+            new.admin.command("renameCollection", f"shop.{name}2", to=f"bank.{name}")
+            assert new.bank[name].count_documents({}) == 2

@@ -28,7 +28,7 @@ from tests.core.node.users import POLICY, TOKEN, answer, reason_of
 from zkv.core.access.rules import AccessRules, Grant, Right, Role
 from zkv.core.formats import apps
 from zkv.core.formats.collection_ids import new_id
-from zkv.core.formats.documents import RIGHTS_PROBE
+from zkv.core.formats.documents import RECORDED_MOVE, RIGHTS_PROBE
 from zkv.core.node.app_rights import catalogue_index
 from zkv.core.node.app_rights.request_needs import GROUPS, OPERATIONS
 from zkv.core.protocol.access_messages import UserRequest
@@ -40,7 +40,7 @@ from zkv.core.shard.blocks import pack_block
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges, ReadTimedChanges, Wanted
-from zkv.core.shard.commands import Delete, Increment, Put, Reason
+from zkv.core.shard.commands import Delete, Increment, Put, PutIf, Reason
 from zkv.core.shard.grants.messages import CachedRead
 from zkv.core.shard.grants.reservations import EndReservation, Reserve
 from zkv.core.shard.large_values.read_groups import ReadPiece
@@ -269,15 +269,24 @@ def test_a_writer_cannot_delete_the_proof_of_a_move(followed: AppNodes, origin: 
     assert_history_begins_now(followed, moved, version)
 
 
+RENAME_NOTES = [
+    {"type": "gate", "names": [["bank", "a"], ["shop", "a"]]},
+    {"type": "rename", "ns": {"database": "bank"}, "fields": {"operationDescription": {"to": {"db": "shop"}}}},
+]
+
+
 @pytest.mark.parametrize("commit", [None, ELSEWHERE])
-def test_a_move_without_a_lasting_proof_is_refused(nodes: AppNodes, commit: CommitShard | None) -> None:
-    nodes.store(name_row("bank", "moved", NEW))
-    *names, proof = move(NEW, "bank", "shop")
-    lost_name = atomic.PutWithTtl(loss_key("bank", "moved"), proof.value, 86_400_000)
-    (reply,) = nodes.answer(nodes.first, nodes.batch(*names, lost_name, commit=commit))
+@pytest.mark.parametrize("note", RENAME_NOTES, ids=["gate", "rename"])
+def test_each_root_refuses_a_move_without_a_lasting_proof(
+    nodes: AppNodes, note: dict[str, object], commit: CommitShard | None
+) -> None:
+    root = NEW + b"!7/"
+    part = (atomic.PutWithTtl(root + b"j", bson.encode(note), 60_000), PutIf(root + b"c", b"", 0))
+    (reply,) = nodes.answer(nodes.first, nodes.batch(*part, commit=commit))
     assert reason_of(reply) is Reason.BAD_REQUEST
     assert "upgrade this client or gateway" in repr(reply)
-    assert not nodes.version_of(name_key("shop", "moved"))
+    nodes.store(part[0])  # as a restore does
+    nodes.store(*part, atomic.CheckVersion(root + RECORDED_MOVE, 0), commit=commit)
 
 
 def test_changes_from_the_time_when_a_move_needed_no_proof_are_refused(nodes: AppNodes) -> None:
@@ -290,8 +299,7 @@ def test_changes_from_the_time_when_a_move_needed_no_proof_are_refused(nodes: Ap
     nodes.answer(nodes.first, start)
     nodes.store(name_row("bank", "moved", NEW), Put(NEW + b"/d2", b"secret"))
     version = nodes.version_of(NEW + b"/d2")
-    nodes.store(Delete(name_key("bank", "moved")))  # with the next line, what remains of a move by older processes
-    nodes.store(name_row("shop", "moved", NEW))
+    nodes.store(Delete(name_key("bank", "moved")), name_row("shop", "moved", NEW))
     tell_protocol(10)
     begun = nodes.reply_to(start)
     assert_history_begins_now(nodes, NEW, version)

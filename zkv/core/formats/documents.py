@@ -12,6 +12,8 @@ DOCUMENTS: Final = apps.TABLE
 RESTORE_MARK: Final = b"catalogue/e"  # exists while a restore writes collections that have no names yet
 # This row never exists. Its read shows whether the user has the whole table, and a refusal is not audited.
 RIGHTS_PROBE: Final = b"catalogue/"
+# In the root of a bucket, this row never exists. A rename checks that to say that it writes the row of its departure.
+RECORDED_MOVE: Final = b"qrecorded move"
 _ID: Final = re.compile(ID_PATTERN)
 # Users' data: documents (d), index entries (i, u) and pieces of large documents (o). A piece whose name begins with
 # three bytes 0xff belongs to a session's row, and is bookkeeping.

@@ -98,8 +98,7 @@ class CatalogueIndex:
             return 0
         key, row = max(listings, key=lambda one: one[1].version)
         database = listing_in(key, row.value)[1]
-        own_losses = losses_of(database.encode())
-        has_left = any(one.startswith(_LOSSES) and not one.startswith(own_losses) for one in keys)
+        has_left = any(one.startswith(_LOSSES) and not one.startswith(_losses_of(database)) for one in keys)
         if not has_left and collection == new_id(database, self._uuid(collection, key, row.value)):
             return 0
         if self._moves.get(collection, (0, 0))[0] != row.version:
@@ -133,9 +132,8 @@ class CatalogueIndex:
             self._names.setdefault(collection, set()).add(key)
 
 
-def losses_of(database: bytes) -> bytes:
-    """Return the prefix of the rows about the lost names of a database. A further NUL begins those of departures."""
-    return _LOSSES + database + b"\0"
+def _losses_of(database: str) -> bytes:
+    return _LOSSES + database.encode() + b"\0"
 
 
 def _renamed_in(loss: bytes) -> bytes:

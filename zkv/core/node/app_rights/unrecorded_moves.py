@@ -1,32 +1,45 @@
-"""Finds a rename between databases that would leave no lasting proof (rule 79). See COLLECTION_HISTORY."""
+"""Finds a rename between databases that would leave no lasting proof (rule 79). See COLLECTION_HISTORY.
+
+The check looks at the root of each bucket, and not at the catalogue, whose part an older leader may have prepared.
+A root that such a leader has prepared is locked, so its bucket takes no further write in the former database.
+"""
 
 from typing import Any, Final
 
-from zkv.core.node.app_rights.catalogue_index import NAMES, losses_of
-from zkv.core.shard.atomic_batch import WITH_VALUE, AtomicBatch, AtomicGroup
-from zkv.core.shard.commands import Delete
+from zkv.core.formats.documents import RECORDED_MOVE
+from zkv.core.node.app_rights.stored_values import documents_in
+from zkv.core.shard.atomic_batch import AtomicGroup, CheckVersion, PutWithTtl
+from zkv.core.shard.commands import PutIf
 
 UNRECORDED_MOVE: Final = (
     "a client or gateway of an older release has tried to rename a collection into another database, and its "
     "requests have had no effect; upgrade this client or gateway first"
 )
+_NOTES: Final = b"/j"
+_INDEXES: Final = b"c"
 
 
 def has_unrecorded_move(group: AtomicGroup) -> bool:
-    """Whether a batch would move a name out of a database without the row of that departure."""
-    for operation in group.operations:
-        if type(operation) is Delete and operation.key.startswith(NAMES):
-            return any(map(_is_unrecorded, group.batches))
+    """Whether the group renames a bucket into another database, and lacks the condition RECORDED_MOVE for it."""
+    for one in group.operations:
+        if type(one) is PutWithTtl and one.key.endswith(_NOTES) and _is_unrecorded(group, one):
+            return True
     return False
 
 
-def _is_unrecorded(batch: AtomicBatch) -> bool:
-    operations: tuple[Any, ...] = batch.operations
-    stored = [one.key for one in operations if type(one) in WITH_VALUE]
-    sources = _databases([one.key for one in operations if type(one) is Delete])
-    left = [source for source in sources if _databases(stored) - {source}]
-    return not all(any(key.startswith(losses_of(source) + b"\0") for key in stored) for source in left)
+def _is_unrecorded(group: AtomicGroup, notes: PutWithTtl) -> bool:
+    """A restore also puts notes, but it replaces no index row on condition of its version."""
+    root = notes.key[:-1]
+    replaces = any(type(one) is PutIf and one.key == root + _INDEXES for one in group.operations)
+    return replaces and CheckVersion(root + RECORDED_MOVE, 0) not in group.operations and _tells_of_move(notes.value)
 
 
-def _databases(keys: list[bytes]) -> set[bytes]:
-    return {key.removeprefix(NAMES).partition(b"\0")[0] for key in keys if key.startswith(NAMES)}
+def _tells_of_move(value: bytes) -> bool:
+    try:
+        note: Any = documents_in(value)[0]
+        if note["type"] == "gate":
+            return bool(note["names"][0][0] != note["names"][-1][0])
+        is_rename = note["type"] == "rename"
+        return bool(is_rename and note["ns"]["database"] != note["fields"]["operationDescription"]["to"]["db"])
+    except (ValueError, LookupError, TypeError):
+        return False  # no release writes such a note

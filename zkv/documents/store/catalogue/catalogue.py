@@ -389,7 +389,7 @@ class Catalogue:
                 *(_removal(other, stamp, collection) if other is not None else ()),
             ]
             if source.database != target.database:
-                operations.append(reused_names.departure_row(collection, stamp, EARLIER_NAME_TTL_MS))
+                operations += reused_names.departure_rows(collection, stamp, EARLIER_NAME_TTL_MS)
             losers = [collection] if other is None else [collection, other]
             if (yield from self._change(collection, operations, renames=True, losers=losers)):
                 self.forget(target)

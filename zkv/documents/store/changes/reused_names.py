@@ -14,7 +14,8 @@ from typing import Final
 from bson import Int64
 
 from zkv.core.commit_times import wall_ms_at
-from zkv.core.shard.atomic_batch import AtomicOperation, PutWithTtl
+from zkv.core.formats.documents import RECORDED_MOVE
+from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion, PutWithTtl
 from zkv.documents.store.changes import collection_event_notes
 from zkv.documents.store.changes.feed import present_position
 from zkv.documents.store.layout import requests
@@ -34,10 +35,14 @@ def loss_row(collection: Collection, stamp: int, *, is_rename: bool = False) -> 
     return PutWithTtl(loss_key(*collection.namespace), value, _TTL_MS)
 
 
-def departure_row(collection: Collection, stamp: int, ttl_ms: int) -> PutWithTtl:
-    """Build the row which tells nodes that the collection has left its database (rule 79). No name can replace it."""
+def departure_rows(collection: Collection, stamp: int, ttl_ms: int) -> list[AtomicOperation]:
+    """Build the row which tells nodes that the collection has left its database (rule 79). No name can replace it.
+
+    A condition tells the shard of each root that the rename has this row.
+    """
     key = loss_key(collection.namespace.database, "\0") + collection.id
-    return PutWithTtl(key, loss_row(collection, stamp, is_rename=True).value, ttl_ms)
+    row = PutWithTtl(key, loss_row(collection, stamp, is_rename=True).value, ttl_ms)
+    return [row, *[CheckVersion(root + RECORDED_MOVE, 0) for root in collection.roots]]
 
 
 def drop_rows(collection: Collection, stamp: int, successor: Collection | None) -> list[AtomicOperation]:

@@ -4,8 +4,12 @@ import json
 from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import replace
+from itertools import count
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
+from msgspec import structs
 
 import zkv
 from tests.core.coordinator.fake_cluster import serving_cluster
@@ -13,8 +17,9 @@ from tests.monitoring.clusters import NODES, answers_of, gateway, state_with
 from zkv.cli import options
 from zkv.cli.cluster import status, upgrade_command
 from zkv.cli.main import run
+from zkv.core.client import admin
 from zkv.core.protocol.features import OLDEST_PROTOCOL
-from zkv.core.shardmap.messages import MapSnapshot
+from zkv.core.protocol.messages import AdminError
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.gateways import Gateway, GatewayReport
 from zkv.monitoring.upgrade_release_checks import reminder
@@ -29,6 +34,7 @@ class Scene:
         self.dead: list[str] = []
         self.gateways: list[Gateway] | None = []
         self._capsys = capsys
+        self._ids = count(100)
         monkeypatch.setattr(options, "connected", lambda *_: nullcontext(self))
         for module in (status, upgrade_command):
             monkeypatch.setattr(module, "load_whole_state", lambda *_: self.state())
@@ -40,8 +46,13 @@ class Scene:
                 answer["version"] = self.releases.get(name, zkv.__version__)
         return replace(state_with(self.fake, answers), gateways=self.gateways)
 
-    def shard_map(self) -> MapSnapshot:
-        return self.fake.map
+    def ask(self, request: Any) -> Any:
+        number = next(self._ids)
+        self.fake.ask(structs.replace(request.command, id=number))
+        self.fake.run_until(lambda: self.fake.answer_to(number) is not None)
+        if isinstance(answer := self.fake.answer_to(number), AdminError):
+            raise zkv.NotPossible(str(answer))
+        return SimpleNamespace(result=lambda: None)
 
     def run(self, *words: str) -> tuple[int, str]:
         code, output = run(list(words)), self._capsys.readouterr()
@@ -58,6 +69,15 @@ def test_cluster_of_this_release_passes_the_check(scene: Scene) -> None:
     assert (code, "The upgrade is finished" in output) == (0, True)
     assert json.loads(scene.run("upgrade", "finish", "--json")[1]) == {"finished": True, "enabled": []}
     assert json.loads(scene.run("status", "--json")[1])["upgrade"] is None
+
+
+def test_an_upgraded_cluster_has_old_clients_until_the_command(scene: Scene) -> None:
+    scene.fake.state.protocol = OLDEST_PROTOCOL
+    scene.fake.run_until(lambda: scene.fake.state.protocol > OLDEST_PROTOCOL)
+    with pytest.raises(zkv.NotPossible, match="not finished"):
+        scene.ask(admin.require_new_clients())
+    enabled = [json.loads(scene.run("upgrade", "finish", "--json")[1])["enabled"] for _ in range(2)]
+    assert enabled == [["ranked text indexes"], []]
 
 
 def test_older_processes_are_named(scene: Scene) -> None:

@@ -29,6 +29,7 @@ from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.protocol.tenants import MayCreateTenants, TenantUseRequest
+from zkv.core.protocol.upgrades import RequireNewClients
 from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutPiece
 from zkv.core.shard.changefeed.messages import BeginChanges, ReadChanges
 from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges, ReadTimedChanges
@@ -130,6 +131,7 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (QuotaRequest(1), USERS),
     (SpreadRequest(1), USERS),
     (MayCreateTenants(1), USERS),
+    (RequireNewClients(1), USERS),
     (TenantUseRequest(1, "billing", b"a", b"b"), USERS),
     (AllowSpreading(1), ADMINS),
     (m.ChangeNode(1, NODE, "drain"), ADMINS),

@@ -42,7 +42,7 @@ from zkv.core.client.transactions.snapshot_requests import (
     SnapshotRequest,
 )
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
-from zkv.core.protocol.versions import PROTOCOL_VERSION
+from zkv.core.protocol.upgrades import RequireNewClients
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,
     CheckRange,
@@ -60,11 +60,11 @@ from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shard.large_values.rows import with_flags
 from zkv.core.shard.read_views.messages import PinnedPage
 from zkv.core.shard.recent_deletions import RecentDeletions
-from zkv.core.shardmap.messages import ClusterSettings, Partitioner
+from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.reading.transaction_scans import range_check
-from zkv.errors import NoSuchTable, SnapshotGone, ZkvError
+from zkv.errors import NoSuchTable, NotPossible, SnapshotGone, ZkvError
 
 T = TypeVar("T")
 REPLY = ReplyInfo(1, "memory")
@@ -95,7 +95,7 @@ def _read_directly(entries: list[SnapshotEntry], request: DirectRequest) -> Pinn
 class MemoryStore:
     """One range table. `before` is called with each request, and can raise a ZkvError or do other requests."""
 
-    tuning = ClusterSettings(oldest_client=PROTOCOL_VERSION)
+    has_old_clients = False
 
     def __init__(self) -> None:
         self.rows: dict[bytes, tuple[int, bytes]] = {}
@@ -208,8 +208,11 @@ class MemoryStore:
         if isinstance(command, SpreadRequest):
             return SpreadAnswer(0, True)
         if command is None:
-            tables = (SimpleNamespace(table=1, name=TABLE),)
-            return SimpleNamespace(nodes=(), tables=tables, shards=(), tuning=self.tuning)
+            return SimpleNamespace(nodes=(), tables=(SimpleNamespace(table=1, name=TABLE),), shards=())
+        if isinstance(command, RequireNewClients):
+            if self.has_old_clients:
+                raise NotPossible("the upgrade is not finished")
+            return None
         self.has_table = True
         return None
 

@@ -3,8 +3,6 @@
 from typing import Any
 
 from tests.documents.store.shop import USERS, Shop
-from zkv.core.protocol.versions import PROTOCOL_VERSION
-from zkv.core.shardmap.messages import ClusterSettings
 from zkv.documents.store.catalogue.index_library_versions import is_ranked
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.reading.query_execution import Matches, Query
@@ -13,7 +11,7 @@ from zkv.documents.text.search import BY_SCORE
 
 def set_old_clients(shop: Shop, *, may_write: bool) -> None:
     """Begin or finish an upgrade."""
-    shop.memory.tuning = ClusterSettings(oldest_client=PROTOCOL_VERSION - may_write)
+    shop.memory.has_old_clients = may_write
 
 
 def forms(shop: Shop, namespace: Namespace = USERS) -> list[str]:

@@ -7,8 +7,9 @@ from zkv.cli import options as o
 from zkv.cli.cluster.status import load_whole_state
 from zkv.cli.render import print_json
 from zkv.core.client import admin
-from zkv.core.protocol.settings import OLDEST_CLIENT, RANKED_TEXT
-from zkv.core.protocol.versions import PROTOCOL_VERSION
+from zkv.core.protocol.features import RANKED_TEXT
+from zkv.core.protocol.settings import OLD_CLIENTS
+from zkv.errors import NotPossible
 from zkv.monitoring.upgrade_release_checks import require_release
 
 app = typer.Typer(help="Finish an upgrade of the cluster.", no_args_is_help=True)
@@ -27,10 +28,12 @@ def finish(
     """
     with o.connected(address, timeout) as client:
         require_release(load_whole_state(client), zkv.__version__)
-        oldest = client.shard_map().tuning.oldest_client
-        if oldest < PROTOCOL_VERSION:
-            client.ask(admin.set_settings({OLDEST_CLIENT: PROTOCOL_VERSION})).result()
-    enabled = [RANKED_TEXT.text] if oldest < RANKED_TEXT.since else []
+        enabled = []
+        try:
+            client.ask(admin.require_new_clients()).result()
+        except NotPossible:
+            client.ask(admin.set_settings({OLD_CLIENTS: False})).result()
+            enabled.append(RANKED_TEXT.text)
     if as_json:
         print_json({"finished": True, "enabled": enabled})
     elif enabled:

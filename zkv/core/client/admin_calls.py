@@ -26,6 +26,7 @@ from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
 from zkv.core.protocol.settings import SETTINGS, SetSettings
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging
+from zkv.core.protocol.upgrades import RequireNewClients
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
 from zkv.core.shardmap.messages import NodeState
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
@@ -454,8 +455,10 @@ def _feature_of(command: AdminCommand) -> features.Feature | None:
     """Return the newest feature that the command needs of its coordinator, if any."""
     if isinstance(command, SetSettings):
         return max([SETTINGS[name].feature for name in command.settings], default=None)
-    return None
+    return features.RANKED_TEXT if isinstance(command, RequireNewClients) else None
 
 
 def _changes(command: AdminCommand | None) -> bool:
-    return command is not None and not isinstance(command, QuotaRequest | SpreadRequest | RenewStaging)
+    return command is not None and not isinstance(
+        command, QuotaRequest | SpreadRequest | RenewStaging | RequireNewClients
+    )

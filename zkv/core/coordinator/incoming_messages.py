@@ -14,6 +14,7 @@ from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import AllowSpreading, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, SwitchTables
 from zkv.core.protocol.tenants import MayCreateTenants
+from zkv.core.protocol.upgrades import RequireNewClients
 
 TableMessage = m.CreateTable | m.DropTable | m.SplitTable | m.MergeTable
 ChangeMessage = (
@@ -32,7 +33,7 @@ NodeStatistics = m.ShardStatsReport | m.UnreachablePeers | UseReport | CpuReport
 NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | ClosedShards | SettingsCopy | NodeStatistics
 RecoveryMessage = m.MapAnswer | m.RecoverMap | PolicyAnswer | KnownQuotas
 _Recover = m.RecoverMap | RecoverCluster
-_Question = QuotaRequest | SpreadRequest | MayCreateTenants
+_Question = QuotaRequest | SpreadRequest | MayCreateTenants | RequireNewClients
 ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | _Recover | _Question | AdminMessage
 AccessMessage = Login | UserRequest | PolicyRequest
 AdmittedMessage = ClientMessage | NodeMessage | RecoveryMessage  # `CoordinatorAccess` handles the others

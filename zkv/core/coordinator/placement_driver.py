@@ -62,6 +62,7 @@ from zkv.core.protocol.leaders import SpeedReport
 from zkv.core.protocol.quotas import KnownQuotas, QuotaAnswer, QuotaRequest, UseReport
 from zkv.core.protocol.spreading import AllowSpreading, SpreadAnswer, SpreadRequest
 from zkv.core.protocol.tenants import MayCreateTenants
+from zkv.core.protocol.upgrades import RequireNewClients
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shard.recovery import COUNTER_STEP
@@ -403,6 +404,8 @@ class PlacementDriver:
                 self._outbox.append((source, SpreadAnswer(message.id, True, sizes)))
             case MayCreateTenants():  # See `features.TENANTS_UNASKED`.
                 self._outbox.append((source, m.AdminOk(message.id, self.state.map.version)))
+            case RequireNewClients():
+                self._outbox.append((source, self.requests.cluster_protocol.answer(message)))
             case UseReport() | ClosedShards() if not self.liveness.is_registered(source):
                 pass  # these lead to deletions, and the shards of another cluster have the same ids; nodes repeat them
             case UseReport():

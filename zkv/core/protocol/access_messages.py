@@ -22,6 +22,7 @@ from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.protocol.tenants import MayCreateTenants, TenantUseRequest
+from zkv.core.protocol.upgrades import RequireNewClients
 
 SaslData = Annotated[bytes, Meta(max_length=MESSAGE_BYTES_MAX)]
 Token = Annotated[bytes, Meta(max_length=64)]
@@ -142,6 +143,7 @@ SettingFrame = (
     | AllowSpreading
     | SpreadRequest
     | MayCreateTenants
+    | RequireNewClients
     | CutGroup
     | SurveyRequest
     | RecoverCluster

@@ -64,6 +64,10 @@ KEY_TALLIES: Final = Feature(10, "counts and selections of keys at the nodes")
 # Nodes before it get an ordinary scan in place of ScanWithTtls. Delete `without_ttls`, and the export's second read.
 SCANNED_TTLS: Final = Feature(10, "the TTLs of rows in the page of a scan")
 
+# Clients before it cannot write under a ranked text index, and coordinators before it do not know RequireNewClients.
+# Delete the question in `index_builds.text_forms`.
+RANKED_TEXT: Final = Feature(10, "ranked text indexes")
+
 
 def older_node(feature: Feature) -> str:
     """Return why a request is not served while the cluster has a process with a protocol before `feature.since`."""

@@ -30,6 +30,7 @@ from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.protocol.tenants import MayCreateTenants, TenantUseRequest
+from zkv.core.protocol.upgrades import RequireNewClients
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import BeginChanges, ReadChanges
 from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges, ReadTimedChanges
@@ -88,6 +89,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     QuotaRequest: Sender.USER,
     SpreadRequest: Sender.USER,
     MayCreateTenants: Sender.USER,
+    RequireNewClients: Sender.USER,
     TenantUseRequest: Sender.USER,  # the reply is empty without the right to read the app
     RequestFrame: Sender.USER,  # each request group needs its own right
     TimedRequestFrame: Sender.USER,

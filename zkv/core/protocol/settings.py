@@ -15,7 +15,6 @@ from zkv.core.message import Message
 from zkv.core.protocol.election_time import ELECTION_MS_MAX
 from zkv.core.protocol.features import Feature
 from zkv.core.protocol.scrubbing import ScrubSettings
-from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shardmap.messages import ClusterSettings, Name
 
 MAP_ROW: Final = b"cu"  # the settings of this row are part of the shard map
@@ -124,18 +123,10 @@ ELECTION_MS: Final = _declare(
 HISTORY_BYTES: Final = _declare(
     Setting("history_bytes", "the size of the history", limits.KEPT_CHANGES_BYTES, b"c_history_bytes", 2**24, 2**34)
 )
-OLDEST_CLIENT: Final = _declare(
-    Setting(
-        "oldest_client",
-        "the oldest client",
-        _MAP.oldest_client,
-        MAP_ROW,
-        most=PROTOCOL_VERSION,
-        since=10,
-        is_tuned=False,
-    )
+# It is on from the upgrade of the last node or coordinator until `zkv upgrade finish`: see `admin.cluster_protocol`.
+OLD_CLIENTS: Final = _declare(
+    Setting("old_clients", "the end of an upgrade", False, b"c_old_clients", since=10, is_tuned=False)
 )
-RANKED_TEXT: Final = OLDEST_CLIENT.feature._replace(text="ranked text indexes")  # older clients cannot write under one
 
 # The highest ELECTION_MS so far. It is stored like a setting, but only the coordinator sets it (rule 78).
 LONGEST_ELECTION_MS: Final = ELECTION_MS._replace(name="longest_election_ms")

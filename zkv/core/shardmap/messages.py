@@ -89,7 +89,6 @@ class ClusterSettings(Message, frozen=True, gc=False):
     grace_ms: int = 60_000  # how long a node may be down before its replicas are rebuilt elsewhere
     moves_per_node: int = 1  # replicas that may move to or from a node at a time
     bytes_per_s: int = 64 * 1024 * 1024  # limit for snapshots sent by each node; 0: no limit
-    oldest_client: int = 9  # clients with an earlier protocol need not be able to write: see `admin.cluster_protocol`
 
 
 class MapDelta(Message, tag=30, frozen=True, gc=False):

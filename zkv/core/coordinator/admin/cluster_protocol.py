@@ -4,17 +4,20 @@ A process states its protocol to the leading coordinator only. A new leader ther
 process that is down. So the replicated state records the protocol once all processes have stated it. An upgraded
 process never goes back, because the older release refuses its data directory.
 
-No process knows the protocols of all clients. So the setting OLDEST_CLIENT rises only by `zkv upgrade finish`, or in a
-new cluster.
+No process knows the protocols of all clients. So a rise of the record turns the setting OLD_CLIENTS on, and only
+`zkv upgrade finish` turns it off.
 """
 
 from collections.abc import Callable, Collection, Mapping
 
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.changeset import Changeset
-from zkv.core.coordinator.state.state import CoordinatorState, Counters
+from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import versions
-from zkv.core.protocol.settings import OLDEST_CLIENT
+from zkv.core.protocol.messages import AdminError, AdminOk
+from zkv.core.protocol.settings import OLD_CLIENTS
+from zkv.core.protocol.upgrades import RequireNewClients
+from zkv.core.shard.commands import EFFECT_NONE
 from zkv.ids import NodeId
 
 
@@ -40,13 +43,20 @@ class ClusterProtocol:
 
         If an older node joins, the record is lowered until that node is upgraded.
         """
-        nodes = [info.node for info in changeset.nodes()]
-        protocol = self._wanted(nodes)
+        protocol = self._wanted([info.node for info in changeset.nodes()])
         changeset.put_protocol(protocol)
-        oldest = protocol or versions.PROTOCOL_VERSION
-        is_new = nodes and self._state.counters.table == Counters().table  # it has never had a table
-        if is_new or oldest < changeset.tuning.oldest_client:
-            changeset.choose(OLDEST_CLIENT, oldest)
+        if self._is_mixed and protocol == versions.PROTOCOL_VERSION:
+            changeset.choose(OLD_CLIENTS, True)
+
+    def answer(self, request: RequireNewClients) -> AdminOk | AdminError:
+        """Say whether all clients that may write have this protocol. That is so in a new cluster."""
+        if self._is_mixed or self._state.setting(OLD_CLIENTS):
+            return AdminError(request.id, "NotPossible", "the upgrade is not finished", EFFECT_NONE)
+        return AdminOk(request.id, self._state.map.version)
+
+    @property
+    def _is_mixed(self) -> bool:
+        return bool(self._state.protocol) and self._state.protocol < versions.PROTOCOL_VERSION
 
     def _of_coordinators(self) -> dict[str, int]:
         """Return the protocol that each other coordinator has stated.

@@ -58,7 +58,7 @@ def add_to_template(state: StoreState, namespace: Namespace, wanted: Wanted) -> 
     recent, key = (yield from placements.recent_template(namespace)), encode({"": wanted.specs})
     if (key, wanted.outlines) in recent.offered:
         return
-    indexes = yield from _in_best_form(_defined(wanted.specs, is_migrated=False))
+    indexes = _defined(wanted.specs, is_migrated=False)
 
     def extended(old: Template) -> Template:
         present = [one.definition for one in old.indexes]
@@ -72,6 +72,7 @@ def add_to_template(state: StoreState, namespace: Namespace, wanted: Wanted) -> 
         return old._replace(records=old.records or wanted.records, outlines=tuple(outlines.values()))
 
     if extended(recent.template) != recent.template:
+        indexes = yield from _in_best_form(indexes)
         yield from _change(state, namespace, extended)
     (yield from placements.recent_template(namespace)).offered.add((key, wanted.outlines))
 

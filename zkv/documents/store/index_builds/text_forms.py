@@ -1,19 +1,21 @@
-"""Gives new text indexes the ranked form, once all clients of the cluster can write it: see `settings.RANKED_TEXT`."""
+"""Gives new text indexes the ranked form, once all clients of the cluster can write it: see `features.RANKED_TEXT`."""
 
 from collections.abc import Sequence
 
 from zkv.core.client import admin
-from zkv.core.protocol.settings import RANKED_TEXT
-from zkv.core.shardmap.messages import MapSnapshot
 from zkv.documents.store.catalogue.index_library_versions import as_ranked, can_become_ranked
 from zkv.documents.store.layout.collection import Index
 from zkv.documents.store.layout.requests import Steps
+from zkv.errors import NotPossible
 
 
 def may_rank() -> Steps[bool]:
-    """Whether text indexes may get the ranked form. An outdated shard map can only say no."""
-    shard_map: MapSnapshot = yield admin.shard_map()
-    return shard_map.tuning.oldest_client >= RANKED_TEXT.since
+    """Ask the coordinator whether text indexes may get the ranked form."""
+    try:
+        yield admin.require_new_clients()
+    except NotPossible:
+        return False
+    return True
 
 
 def in_best_form(indexes: Sequence[Index]) -> Steps[list[Index]]:

@@ -161,8 +161,11 @@ def large(gateway: MemoryGateway, monkeypatch: pytest.MonkeyPatch) -> list[dict[
     return [{"op": "get", "key": f"{number:03}"} for number in range(300)]
 
 
-def test_batch_stops_reading_at_the_size_of_a_reply(gateway: MemoryGateway, large: list[dict[str, str]]) -> None:
-    operations = [*large, {"op": "put", "key": "b", "value": "1"}]
+@pytest.mark.parametrize("keys", [300, 2])
+def test_batch_stops_reading_at_the_size_of_a_reply(
+    gateway: MemoryGateway, large: list[dict[str, str]], keys: int
+) -> None:
+    operations = [*large[:keys] * (300 // keys), {"op": "put", "key": "b", "value": "1"}]
     *reads, write = send(gateway, "POST /v1/batch", {"operations": operations}).json["results"]
     assert [one.get("problem", {}).get("status") for one in reads] == [None] * 10 + [413] * 290
     assert "version" in write

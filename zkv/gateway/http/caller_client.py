@@ -164,13 +164,14 @@ class CallerClient(AsyncClient):
         except ZkvError as denial:
             return denial
         if not isinstance(outcome, dict):
-            return self._count(outcome.value if isinstance(outcome, VersionedValue) else None)
+            return self._count(outcome)
         for key, one in outcome.items():
-            if error := self._count(one.result if isinstance(one, Receipt) else None):
+            if error := self._count(one):
                 outcome[key] = error
         return None
 
-    def _count(self, value: object) -> ZkvError | None:
+    def _count(self, outcome: object) -> ZkvError | None:
+        value = outcome[0] if isinstance(outcome, (VersionedValue, Receipt)) else None
         self._largest = max(self._largest, len(value) if isinstance(value, bytes) else 0)
         if not isinstance(value, bytes):
             return None

@@ -242,7 +242,7 @@ class ModelMapping(Generic[M]):
 
     def _require_kept(self, before: Document | None, after: Document) -> None:
         read, name = self._as_read(after), self.model.__name__
-        if _is_same(after, read):
+        if (after == read and encode(after) == encode(read)) or _is_same(after, read):  # the first test is quicker
             return
         old, new = before and self.declared(before), self.declared(after)
         if place := _not_kept(old, new, read, name):

@@ -55,7 +55,7 @@ def counting_of(stages: ParsedStages) -> Counting | None:
     if stages and stages[0][0] == "$unwind":
         (_, spec), *stages = stages
         unwind = spec if isinstance(spec, Mapping) else {"path": spec}
-    name, spec = stages[0] if stages else ("", None)
+    name, spec = stages[0] if stages else ("", {})
     if name == "$group" and all(is_count(part) for field, part in each(spec.items()) if field != "_id"):
         paths = key_paths(spec["_id"])
     else:

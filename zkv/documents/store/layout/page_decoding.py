@@ -19,6 +19,8 @@ from zkv.documents.store.layout.pages import Page, Reduced, as_page
 from zkv.documents.store.layout.stored_documents import Stored
 
 _PART_DOCUMENTS: Final = 64  # between two ticks; twice as many if they are small
+_MODELS_MAX: Final = 128  # a longer page keeps no decoded documents for models
+_WHOLE_BYTES_MAX: Final = 1_024  # on average; the filter of models does not decode larger documents whole
 _NAME_MAX: Final = 48  # a longer pattern is slow to compile
 _PATHS_MAX: Final = 6  # with more, encoding the documents again is quicker than a search for each name
 # The types whose values can change by decoding, or contain such values. See `exact_bson`.
@@ -44,10 +46,11 @@ def exact_fields(page: Sequence[Stored], paths: Paths) -> Iterator[Document]:
     return chain.from_iterable(_exact(*_reduced(part, paths)) for part in _parts(as_page(page)))
 
 
-def matching(found: Sequence[Stored], filter: Filter, paths: Paths) -> Page:
+def matching(found: Sequence[Stored], filter: Filter, paths: Paths, *, keeps_decoded: bool = True) -> Page:
     """Return the documents that match the filter, which reads none but these `paths`.
 
-    The page keeps what was decoded of the matches, whole or at these paths, so the caller need not decode it again.
+    With `keeps_decoded`, the page has what was decoded of the matches, whole or at these paths, so the caller need not
+    decode it again.
     """
     page = as_page(found)
     passes: list[bool] = []
@@ -63,12 +66,25 @@ def matching(found: Sequence[Stored], filter: Filter, paths: Paths) -> Page:
         tested = map(exact_form, documents, part.contents) if filter.tests_types else documents
         matched = list(map(test or filter.matches, tested))
         passes += matched
-        kept += compress(documents, matched)
-        kept_contents += compress(cut or part.contents, matched)
-        is_whole = is_whole and not cut
+        if keeps_decoded:
+            kept += compress(documents, matched)
+            kept_contents += compress(cut or part.contents, matched)
+            is_whole = is_whole and not cut
     if is_whole or paths is None:
         return page.only(passes, kept)
     return page.only(passes, reduced=Reduced(paths, kept_contents, kept))
+
+
+def matching_models(found: Sequence[Stored], filter: Filter, paths: Paths, *, returns_most: bool) -> Page:
+    """Do what `matching` does, for a caller that makes a model of each match, and then drops its document.
+
+    The decoded documents of a long page would outlive the young garbage collections, and so cause full ones.
+    """
+    page = as_page(found)
+    if len(page) > _MODELS_MAX:
+        return matching(page, filter, paths, keeps_decoded=False)
+    is_whole = returns_most and sum(map(len, page.contents)) <= _WHOLE_BYTES_MAX * len(page)
+    return matching(page, filter, None if is_whole else paths)
 
 
 def _parts(page: Page) -> Iterator[Page]:

@@ -25,7 +25,7 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.layout.page_decoding import decoded_page, exact_fields, matching
+from zkv.documents.store.layout.page_decoding import decoded_page, exact_fields, matching, matching_models
 from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
@@ -67,7 +67,6 @@ from zkv.documents.text.search import TextSearch, search_of, with_search
 from zkv.errors import ZkvError
 
 T = TypeVar("T")
-_WHOLE_BYTES_MAX = 1_024  # on average; a batch does not keep the decoded forms of larger documents
 
 
 class Matches:
@@ -592,14 +591,12 @@ class Matches:
             only = found[0]
             return [only] if filter.matches(only.seen_by(filter)) else []
         paths = filter_paths(self._query.filter) if found else None
-        if self.plan is not None and self.plan.is_exact:  # nearly all will match
-            is_sorted_next = self._sort_key is not None and not self.plan.is_sorted
-            if (later := sort_paths(self._query.sort) if is_sorted_next else self.used_paths) is not None:
-                paths = united((paths, later))
-            elif self.is_returned_whole and self._query.form is not None and not self._query.skip:
-                found = as_page(found)
-                if sum(map(len, found.contents)) <= _WHOLE_BYTES_MAX * len(found):
-                    paths = None  # the caller makes a model of each, from what the filter has decoded
+        assert self.plan is not None
+        is_sorted_next = self._sort_key is not None and not self.plan.is_sorted
+        if self.is_returned_whole and self._query.form is not None and not is_sorted_next:
+            return matching_models(found, filter, paths, returns_most=self.plan.is_exact and not self._query.skip)
+        if self.plan.is_exact and (later := sort_paths(self._query.sort) if is_sorted_next else self.used_paths):
+            paths = united((paths, later))  # nearly all will match
         return matching(found, filter, paths)
 
     def _matching_ids(self, found: Sequence[Stored]) -> Sequence[Stored]:

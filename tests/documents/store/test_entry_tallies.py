@@ -127,3 +127,14 @@ def test_a_cursor_that_can_outlast_its_index_skips_by_ids() -> None:
     tallies, page = tallies_of(shop), {"sort": {"a": 1}, "skip": 4, "limit": 4}
     assert (ids_of(shop.find({}, batch=2, **page)), tallies) == ([4, 5, 6, 7], [])
     assert (ids_of(shop.find({}, batch=4, **page)), len(tallies) > 0) == ([4, 5, 6, 7], True)
+
+
+@pytest.mark.parametrize(
+    ("stages", "result"),
+    [([{"$count": "n"}], {"n": 8}), ([{"$sort": {"a": -1}}, {"$skip": 5}, {"$limit": 1}], {"_id": 3, "a": 3})],
+)
+def test_a_pipeline_counts_and_skips_at_the_nodes(stages: list[Document], result: Document) -> None:
+    shop = numbers()
+    tallies = tallies_of(shop)
+    assert shop.run(all_of(shop.client.aggregate(USERS, [{"$match": {"a": {"$gt": 0}}}, *stages]))) == [result]
+    assert tallies

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from fnmatch import fnmatchcase
 from itertools import cycle
 
 import pytest
@@ -9,7 +10,7 @@ import pytest
 import zkv
 from tests.gateway.redis.direct_client import Connection
 from zkv.client.aio import shard_starts
-from zkv.core.client import admin
+from zkv.core.client import admin, key_tallies
 from zkv.core.client.request import SCAN
 from zkv.core.client.scan import ScanPage
 from zkv.errors import Unavailable
@@ -378,6 +379,40 @@ def test_a_client_cannot_take_back_an_element_for_which_a_pop_of_its_gateway_wai
             pass
         assert await one("RPUSH", "a", "job") == 1
         assert (await one("LPOP", "a"), await one("LLEN", "b"), await moved) == (None, 1, b"job")
+
+    loop.run_until_complete(run())
+
+
+def test_keys_and_scan_with_a_pattern_get_only_likely_names_from_the_nodes(on_shards, loop, monkeypatch):
+    one, other, _, _ = on_shards
+    names = [*[f"{{a}}{number}" for number in range(60)], *[f"key{number}" for number in range(200)]]
+    received, tally_of = [], key_tallies.tally_of
+
+    def noting(rows, *others):
+        received.extend(rows)
+        return tally_of(rows, *others)
+
+    async def scan(pattern, count):
+        cursor, found, gateways = 0, [], cycle([one, other])
+        while cursor != b"0":
+            cursor, page = await next(gateways)("SCAN", int(cursor), "MATCH", pattern, "COUNT", count)
+            found += page
+        return sorted(found)
+
+    async def run():
+        await one("MSET", *[word for name in names for word in (name, "x")])
+        await one("RPUSH", "key1list", *LONG)
+        await one("SETRANGE", "key1large", 1_100_000, "x")
+        await one("SET", "key1expired", "x", "PXAT", 1)
+        stored = sorted(name.encode() for name in (*names, "key1list", "key1large"))
+        for rows_max, count in ((2_000, 10), (40, 1), (40, 1_000)):
+            for module in ("tables", "key_scan_cursors"):
+                monkeypatch.setattr(f"zkv.gateway.redis.model.{module}.TALLY_ROWS_MAX", rows_max)
+            for pattern in ("key1*", "*1?", "*}*", "k?y*9", "none*"):
+                wanted = [name for name in stored if fnmatchcase(name.decode(), pattern)]
+                assert sorted(await one("KEYS", pattern)) == await scan(pattern, count) == wanted
+        monkeypatch.setattr("zkv.gateway.redis.cluster.snapshot_reads.tally_of", noting)
+        assert len(await one("KEYS", "key19*")) == len([row for row in received if row[0]]) == 11
 
     loop.run_until_complete(run())
 

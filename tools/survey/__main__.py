@@ -19,6 +19,7 @@ It needs the packages pydantic, psutil, redis and psycopg, and the programs of t
 import argparse
 import json
 import re
+import signal
 import sys
 import time
 from collections.abc import Callable
@@ -125,6 +126,7 @@ def main() -> None:
     if options.list:
         print(*[f"{row:46} {', '.join(sides)}" for row, sides in chosen.items()], sep="\n")
         return
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the stack waits for the agents
     with ExitStack() as stack:
 
         @cache

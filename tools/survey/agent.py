@@ -5,6 +5,7 @@ It reads a row and a side from stdin, and writes a digest of the answer and the 
 
 import json
 import logging
+import signal
 import sys
 import time
 from collections.abc import Callable
@@ -47,6 +48,7 @@ def _turn(call: Callable[[], Any], *, by_cpu: bool) -> dict[str, Any]:
 def main() -> None:
     """Serve until stdin ends. The first line has the store and the options. A lacking method gives null."""
     logging.getLogger("zkv.queries").setLevel(logging.ERROR)  # some rows have no index on purpose
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the stack ends the servers, and deletes their data
     with ExitStack() as stack:
         name, size, by_cpu = json.loads(sys.stdin.readline())
         store, rows = Store(stack, name, size), all_rows(size)

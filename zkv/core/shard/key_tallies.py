@@ -6,7 +6,7 @@ The version of the summary is the highest of the passed rows, and its value is t
 A node without `features.KEY_TALLIES` gets `as_scan` of the request. So the client must also accept an ordinary page.
 """
 
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 from msgspec import Meta, structs
 
@@ -44,4 +44,5 @@ def as_scan(group: TallyKeys | TallyPinned) -> ScanHeaders | ScanPinned:
     fields = structs.astuple(group)
     if isinstance(group, TallyPinned):
         return ScanPinned(*fields[:-2])
-    return StampedScan(*(*fields[:-3], True)) if group.wants_stamp else ScanHeaders(*fields[:-3])
+    with_values: tuple[Any, ...] = (*fields[:-3], True)
+    return StampedScan(*with_values) if group.wants_stamp else ScanHeaders(*fields[:-3])

@@ -31,6 +31,7 @@ class SlowQuery(NamedTuple):
     - `has_avoidable_reads`: many of its documents have failed a condition that an index can serve, or its limit.
     - `has_own_collation`: its collation is not the one that a new index gets by default.
     - `is_large_group`: a `$group` has taken the `returned` documents, which are at least GROUPED_MIN.
+    - `has_plain_text_index`: it is a search, and a rebuild would make the text index ranked.
     """
 
     collection: str
@@ -43,6 +44,7 @@ class SlowQuery(NamedTuple):
     has_avoidable_reads: bool
     has_own_collation: bool
     is_large_group: bool
+    has_plain_text_index: bool = False
 
     @property
     def shape(self) -> str:
@@ -53,6 +55,8 @@ class SlowQuery(NamedTuple):
     @property
     def advice(self) -> str:
         """What would make the query read less."""
+        if self.has_plain_text_index:
+            return "the text index is not ranked yet: run `zkv upgrade finish`, then `zkv migrate`, or create it again"
         keys = _helpful_keys(self.filter, self.sort) if self.has_avoidable_reads else []
         missing = [str(key) for key in keys if not any(_begins_with(index, key) for index in self.indexes)]
         if missing:

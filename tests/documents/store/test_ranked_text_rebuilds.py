@@ -15,6 +15,8 @@ from zkv.client.migrations.collections import CollectionRun
 from zkv.client.migrations.declarations import DeclaredCollection
 from zkv.client.migrations.report import MigrationReport
 from zkv.documents.errors import Code
+from zkv.documents.slow_queries import READ_MIN, SlowQuery
+from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.templates import Wanted, replace_template
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
@@ -62,6 +64,14 @@ def test_writes_and_open_cursors_go_on_at_each_step_of_the_rebuild() -> None:
         found += shop.run(cursor.next_batch(10))
         assert (len(found), forms(shop), best(shop)) == (3, ["ranked"], [[4, 2, 1], [1, 4]])
         assert shop.run(shop.client.validate(USERS))["valid"]
+
+
+def test_a_slow_search_says_how_the_index_is_rebuilt() -> None:
+    shop, slow = during_upgrade(), list[SlowQuery]()
+    shop.insert(*[{"t": "tea"} for _ in range(READ_MIN)])
+    shop.client = DocumentStore(lambda: shop.environment()._replace(report_slow=slow.append))
+    assert ids_of(shop.find(search_filter("shipp"))) == [1]
+    assert "zkv upgrade finish" in slow[0].advice
 
 
 def test_a_unique_index_keeps_its_rule() -> None:

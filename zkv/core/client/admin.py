@@ -181,9 +181,11 @@ def spreading(name: str = "") -> AdminRequest[SpreadAnswer]:
     return AdminRequest(SpreadRequest(0, name))
 
 
-def require_new_clients() -> AdminRequest[None]:
+def require_new_clients(*, is_optional: bool = False) -> AdminRequest[None]:
     """Raise NotPossible while clients of the previous release may still write: until `zkv upgrade finish`."""
-    return AdminRequest(RequireNewClients(0))
+    request: AdminRequest[None] = AdminRequest(RequireNewClients(0))
+    request.is_optional = is_optional
+    return request
 
 
 def cut_group(name: str, at: Bytes) -> AdminRequest[None]:

@@ -32,6 +32,7 @@ from zkv.core.shardmap.messages import NodeState
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.ids import TableId
 
+_OPTIONAL_MS: Final = 2_000  # the longest wait for the reply to an optional request
 # These three waits grow with the distance.
 ATTEMPT_MS: Final = 1_000  # a command without a reply for this long is sent again, perhaps to another coordinator
 STATS_MS: Final = 1_000  # a process that has not sent its statistics by then has none in the result
@@ -120,6 +121,8 @@ class AdminCalls:
 
     def submit(self, request: AdminRequest[object], now_ms: int) -> None:
         """Register a request, which the next `tick` begins. It gets a result or an error by its deadline."""
+        if request.is_optional:
+            request.deadline_ms = now_ms + min((request.deadline_ms - now_ms) // 3, _OPTIONAL_MS)
         self._calls[self._new_id()] = _Call(request, now_ms)
 
     def next_ms(self) -> int:

@@ -9,7 +9,13 @@ library, or after a `collMod`.
 """
 
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.catalogue.index_library_versions import awaits_ranking, failure_of, is_outdated, own_library
+from zkv.documents.store.catalogue.index_library_versions import (
+    as_ranked,
+    awaits_ranking,
+    failure_of,
+    is_outdated,
+    own_library,
+)
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds.builds import begin_build
 from zkv.documents.store.index_builds.text_forms import may_rank
@@ -45,6 +51,7 @@ def _replace(state: StoreState, collection: Collection, old: Index) -> Steps[Non
     if number > limits.COLLECTION_INDEXES_MAX:
         return
     new = old._replace(number=number, build=number, is_ready=False, is_multikey=False, library=library)
+    new = as_ranked(new) if awaits_ranking(old) else new  # `due` has asked for the permission
     try:
         yield from begin_build(state, collection, [new._replace(failed_renewal=())])
     except DocumentError as error:

@@ -6,14 +6,17 @@ from zkv.core.client import admin
 from zkv.documents.store.catalogue.index_library_versions import as_ranked, can_become_ranked
 from zkv.documents.store.layout.collection import Index
 from zkv.documents.store.layout.requests import Steps
-from zkv.errors import NotPossible
+from zkv.errors import NotPossible, Timeout, Unavailable
 
 
 def may_rank() -> Steps[bool]:
-    """Ask the coordinator whether text indexes may get the ranked form."""
+    """Ask the coordinator whether text indexes may get the ranked form.
+
+    No write may depend on the coordinator. So without a reply, an index gets the plain form until it is rebuilt.
+    """
     try:
-        yield admin.require_new_clients()
-    except NotPossible:
+        yield admin.require_new_clients(is_optional=True)
+    except (NotPossible, Timeout, Unavailable):
         return False
     return True
 

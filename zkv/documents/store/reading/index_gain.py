@@ -6,10 +6,12 @@ from typing import Final, NamedTuple
 
 from zkv.documents.query import Filter
 from zkv.documents.slow_queries import GROUPED_MIN, READ_PER_RESULT_MIN, SlowQuery, indexable
+from zkv.documents.store.catalogue.index_library_versions import awaits_ranking
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.reading.query import Query
+from zkv.documents.text.search import search_of
 
 _SAMPLES: Final = 8  # of a page
 _SHARE_MIN: Final = 0.25  # of the documents that were read
@@ -61,5 +63,6 @@ def report_slow(
             is_avoidable = is_avoidable or counts.matched >= 2 * (query.skip + query.limit)
         name, is_collated = str(collection.namespace), query.collation != collection.collation
         numbers = query.skip, counts.examined, counts.found
-        causes = is_avoidable, is_collated, is_large_group
+        is_unranked = search_of(query.filter) is not None and any(map(awaits_ranking, collection.indexes))
+        causes = is_avoidable, is_collated, is_large_group, is_unranked
         report(SlowQuery(name, query.filter, query.given_sort, *numbers, keys, *causes))

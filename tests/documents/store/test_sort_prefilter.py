@@ -14,6 +14,7 @@ from tests.documents.store.stepping import all_of
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.layout import limits
 from zkv.documents.store.reading import sort_prefilter
+from zkv.documents.store.reading.sorting import SortedDocuments
 
 Draw = Callable[[random.Random], Any]
 ODD: list[Any] = [None, [], [-99, 99], {"a": 99}, True, Decimal128("-7"), float("nan"), float("-inf"), -0.0, b"a"]
@@ -53,6 +54,15 @@ def test_first_documents_are_those_of_a_sort_of_all(seed: int, monkeypatch: pyte
             unfiltered.setattr(sort_prefilter, "_WANTED_MAX", 0)
             wanted = ids_of(shop.run(all_of(client.find(USERS, **query, skip=skip, limit=limit))))
         assert ids_of(shop.run(all_of(client.find(USERS, **query, skip=skip, limit=limit)))) == wanted
+
+
+@pytest.mark.parametrize("value", [VALUES[4], lambda draw: draw.random(), lambda draw: str(draw.random())])
+def test_few_documents_get_a_sort_key(value: Draw, monkeypatch: pytest.MonkeyPatch) -> None:
+    draw, shop, sizes, add = random.Random(1), Shop(), list[int](), SortedDocuments.add
+    shop.insert(*({"_id": n, **({"b": "x" * n} if n % 2 else {}), "a": value(draw)} for n in range(400)))
+    monkeypatch.setattr(SortedDocuments, "add", lambda self, *given: sizes.append(len(given[0])) or add(self, *given))
+    assert len(shop.find(sort={"a": -1}, limit=5)) == 5
+    assert 5 <= sum(sizes) < 40
 
 
 def test_parallel_arrays_are_refused_in_a_document_that_comes_late() -> None:

@@ -50,6 +50,7 @@ from zkv.documents.store.reading.read_consistency import Guarded, at_one_moment
 from zkv.documents.store.reading.replaced_indexes import reopened
 from zkv.documents.store.reading.result_entries import result_entries, skip_ids
 from zkv.documents.store.reading.sampling import Sampler
+from zkv.documents.store.reading.sort_prefilter import SortPrefilter
 from zkv.documents.store.reading.sorting import SortedDocuments
 from zkv.documents.store.reading.transaction_scans import searching
 from zkv.documents.store.reading.unchecked_requests import Probing, without_probing
@@ -619,8 +620,9 @@ class Matches:
         found = SortedDocuments(most, self._state.disk)
         if self._search is not None and sorts_by_score(self._query.sort):
             return (yield from self._sort_by_score(found, BestMatches(self._search, self._query, most)))
+        prefilter = SortPrefilter(self._query, most)
         while not self.is_finished:
-            page = yield from self._filtered_page(limits.PAGE_ROWS)
+            page = prefilter.candidates((yield from self._filtered_page(limits.PAGE_ROWS)))
             found.add(page, self._sort_keys(page))
             if self._contest is not None and not self.is_finished and (yield from self._review()):
                 return None

@@ -51,6 +51,18 @@ def for_each_collation(compile: Callable[[], T]) -> Callable[[], T]:
     return current
 
 
+def following(
+    collation: Callable[[], Collation | None], compile: Callable[[], Callable[[Any], T]]
+) -> Callable[[Any], T]:
+    """Compile a function that runs in the collation which `collation` returns at each call, or in the caller's."""
+    current = for_each_collation(compile)
+
+    def call(value: Any) -> T:
+        return current()(value)
+
+    return lambda value: run_in(own, call, value) if (own := collation()) else call(value)
+
+
 def steps_in(collation: Collation | None, steps: Generator[Any, Any, T]) -> Generator[Any, Any, T]:
     """Run a generator under the collation. Whenever it yields, the caller's collation is current again."""
     return steps_through(partial(run_in, collation), steps)

@@ -10,7 +10,7 @@ from math import inf
 from typing import Any, TypeVar
 
 from zkv.documents.collation import Collation, effective
-from zkv.documents.collation.scopes import for_each_collation, run_in
+from zkv.documents.collation.scopes import following, run_in
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each, tick
 from zkv.documents.query import EVERYTHING, Filter, is_plain
@@ -145,14 +145,8 @@ class Matches:
 
     def compile_projection(self, spec: Mapping[str, Any]) -> Project:
         """Compile a projection to a function that applies it in this query's collation. Raises DocumentError."""
-        if (plain := plain_projection(spec)) is not None:
-            return plain
-        current = for_each_collation(lambda: self._query.compile_projection(spec, self.filter))
-
-        def project(document: Mapping[str, Any]) -> dict[str, Any]:
-            return current()(document)
-
-        return lambda document: run_in(self.collation, project, document) if self.collation else project(document)
+        plain = plain_projection(spec)
+        return plain or following(lambda: self.collation, lambda: self._query.compile_projection(spec, self.filter))
 
     def plans_for(self, collection: Collection) -> Sequence[Plan]:
         """List the candidate plans for this collection, and adopt its default collation. Raises DocumentError.
@@ -336,9 +330,7 @@ class Matches:
         else:
             page = yield from read_on(self._opened, self._following_page(self._opened, wanted))
         if self._skip:
-            skipped = min(self._skip, len(page))
-            self._skip -= skipped
-            page = page[skipped:]
+            page, self._skip = page[self._skip :], max(0, self._skip - len(page))
         if self._left is not None:
             page = page[: self._left]
             self._left -= len(page)
@@ -589,8 +581,7 @@ class Matches:
         filter = self._beside_ids if self._beside_ids is not None and self.plan is self._id_plan else self.filter
         if len(found) == 1:
             tick()
-            only = found[0]
-            return [only] if filter.matches(only.seen_by(filter)) else []
+            return [only] if filter.matches((only := found[0]).seen_by(filter)) else []
         paths = filter_paths(self._query.filter) if found else None
         assert self.plan is not None
         is_sorted_next = self._sort_key is not None and not self.plan.is_sorted
@@ -617,10 +608,9 @@ class Matches:
     def _sort(self) -> Steps[SortedDocuments | None]:
         """Read all matching documents and sort them. Returns None if the contest has switched to another plan."""
         most = self._left + self._skip if self._left is not None else None
-        found = SortedDocuments(most, self._state.disk)
+        found, prefilter = SortedDocuments(most, self._state.disk), SortPrefilter(self._query, most)
         if self._search is not None and sorts_by_score(self._query.sort):
             return (yield from self._sort_by_score(found, BestMatches(self._search, self._query, most)))
-        prefilter = SortPrefilter(self._query, most)
         while not self.is_finished:
             page = prefilter.candidates((yield from self._filtered_page(limits.PAGE_ROWS)))
             found.add(page, self._sort_keys(page))

@@ -61,7 +61,7 @@ def score_of(note: Note, text: str) -> float:
         for word in filter(is_indexed, own)
         if word.startswith(last) or stem(word).startswith(last) or (is_indexed(last) and stem(word) == stem(last))
     ]
-    has_last = completed or (scores and last in own)
+    has_last = completed or (scores and any(word.startswith(last) for word in own))
     best = max((score_of_stem(note, stem(word)) for word in completed), default=0.0)
     return fsum([*scores, best]) if has_last and all(scores) else 0.0
 

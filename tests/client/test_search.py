@@ -58,9 +58,12 @@ def mixed() -> Any:
         (["refu", "REFU", " refu ", "refu?", "the refu", "refu\ud800"], [0, 1]),
         (["invoice refu", "refused invoices", "Invoice, refused!", "invoice invoice"], [1]),
         (["-invoice", '"invoice', 'refused -"invoice"', "$invoice", "(invoice", "invoice\\", "invoice*"], [1]),
-        (["invoice order", "invoice OR order", "refu invoice", "nvoice"], []),  # only the last word is a prefix
+        (
+            ["invoice order", "invoice OR order", "refu invoice", "nvoice", "invoice fo"],
+            [],
+        ),  # only the last word is a prefix
         (["shipp", "shippin", "ships", "shipping an", "anvil shipped"], [2]),
-        (["refund for", "refund for ", "refund of ", "refund for o", "refund for order"], [0]),
+        (["refund f", "refund fo", "refund for", "refund for ", "refund of ", "refund for o", "refund for order"], [0]),
         (["1042", "104", "#1042", "order 10"], [0]),
         (["cafe", "CAFÉ", "cafe\u0301", "zuri", "muller zürich", "cafe andré m", "andre muller"], [3]),
         (["andre smith", "andré smith"], [4]),
@@ -78,6 +81,44 @@ def test_a_text_finds_what_its_user_expects(mixed: Any, texts: list[str], expect
         found = sorted(ids(mixed.search(text)))
         assert found == expected, text
         assert mixed.search(text).count() == len(found) == len(mixed.raw.search(text).page(20).items), text
+
+
+@pytest.mark.parametrize("stored", ["'", "\u2019"])
+@pytest.mark.parametrize("typed", ["'", "\u2019"])
+def test_either_apostrophe_finds_both(stored: str, typed: str) -> None:
+    subjects = [
+        "Can't login",
+        "O'Brien called",
+        "The customer's invoice",
+        "Error 'shipping' failed",
+        "Customer invoice",
+    ]
+    tickets = tickets_of(*[subject.replace("'", stored) for subject in subjects])
+    for texts, expected in [
+        (["can't login", "login can't", "'can't login'"], [0]),
+        (["o'", "o'b", "O'Brien", "o'brien's call", "brien"], [1]),
+        (["customer's", "customer's inv", "'the invoice'", "'invo", "invoice '"], [2, 4]),
+        (["shipp", "'shipp", "error 'shipping' f"], [3]),
+        (["'", "o'neill"], []),
+    ]:
+        for text in texts:
+            assert sorted(ids(tickets.search(text.replace("'", typed)))) == expected, text
+
+
+def test_plain_letters_find_those_without_a_separate_accent() -> None:
+    tickets = tickets_of("Łódź Straße Søren İstanbul")
+    for text in ("lodz strasse soren istanbul", "Łódź Straße Søren İstanbul", "łó", "straß", "STRAS", "ist"):
+        assert ids(tickets.search(text)) == [0], text
+
+
+def test_a_stop_word_is_found_without_its_accents() -> None:
+    notes = database(Shop()).notes
+    notes.create_index([("text", "text")], default_language="german")
+    texts = ["Rechnung für Kunden", "Rechnung Kunden", "Rechnung Fur Kunden"]
+    notes.insert_many({"_id": id, "text": text} for id, text in enumerate(texts))
+    for text in ("rechnung fur kunden", "rechnung fur", "fur kun"):
+        assert ids(notes.search(text, limit=2)) == [2, 0], text
+        assert notes.search(text).count() == 2, text
 
 
 def test_the_best_come_first_with_their_scores() -> None:

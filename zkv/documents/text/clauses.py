@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from zkv.documents.meter import each
 from zkv.documents.text.fields import Vocabulary
-from zkv.documents.text.words import ends_within_word, words
+from zkv.documents.text.words import ends_within_word, spells_stop_word, without_apostrophes, words
 
 
 class Clause(NamedTuple):
@@ -32,21 +32,33 @@ class Clause(NamedTuple):
         ]
         return max([own, *others])
 
+    def fits_stop_word(self, found: Vocabulary) -> bool:
+        """Return whether the clause can stand for a stop word of the document."""
+        fits = str.startswith if self.is_prefix else str.__eq__
+        typed = self.spelling
+        return typed is not None and any(one.is_stop_word and fits(one.spelling, typed) for one in each(found.words))
+
 
 def typed_clauses(text: str, language: str) -> list[Clause]:
     """Return the clauses for what a user has typed into a search box. The last word is a prefix.
 
     Stop words are left out, unless one is still being typed or there is no other word. All clauses are required,
-    except that of such a stop word after other words. It can also stand for itself, which no index has.
+    except those beside other words that can stand for a stop word, which no index has: as its beginning, or as its
+    spelling without accents.
     """
+    text = without_apostrophes(text, language)
     found = [word for word in words(text, language) if word.spelling]
     kept = [word for word in found if not word.is_stop_word]
-    if found and found[-1].is_stop_word and (not kept or ends_within_word(text, language)):
+    is_typing = ends_within_word(text, language)
+    if found and found[-1].is_stop_word and (not kept or is_typing):
         kept.append(found[-1])
     if not kept:
         return []
     *earlier, last = kept
-    clauses = [Clause(word.term, word.spelling, True) for word in sorted(set(earlier))]
-    if last.is_stop_word:
-        return [*clauses, Clause(None, last.spelling, not clauses, True)]
-    return [*clauses, Clause(last.term, last.spelling, True, True)]
+    clauses = [
+        Clause(word.term, word.spelling, not spells_stop_word(word.spelling, language, is_prefix=False))
+        for word in sorted(set(earlier))
+    ]
+    can_be_stop_word = spells_stop_word(last.spelling, language, is_prefix=is_typing)
+    is_required = not (can_be_stop_word and any(clause.is_required for clause in clauses))
+    return [*clauses, Clause(None if last.is_stop_word else last.term, last.spelling, is_required, True)]

@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
 from zkv.documents.text.languages import language_named
-from zkv.documents.text.words import Word, words
+from zkv.documents.text.words import Word, parts_of, words
 from zkv.documents.values.order import is_string
 from zkv.documents.values.paths import as_document
 
@@ -23,7 +23,10 @@ class Text(NamedTuple):
 
 
 class Vocabulary(NamedTuple):
-    """The different `words` of a document, with its stop words, and the `scores` of the terms of the other words."""
+    """The different `words` of a document, with its stop words, and the `scores` of the terms of the other words.
+
+    Each part of a word with an apostrophe is a further spelling of its term.
+    """
 
     scores: dict[str, float]
     words: set[Word]
@@ -75,8 +78,10 @@ def vocabulary(texts: Iterable[Text]) -> Vocabulary:
     """
     scores: dict[str, float] = {}
     found: set[Word] = set()
+    has_apostrophe = False
     for content, language, weight in texts:
         counts: dict[str, int] = {}
+        has_apostrophe = has_apostrophe or "'" in content
         for word in words(content, language):
             found.add(word)
             if not word.is_stop_word:
@@ -86,6 +91,9 @@ def vocabulary(texts: Iterable[Text]) -> Vocabulary:
             is_whole = len(content) == len(term) and content.encode().lower() == term.encode()
             score = weight * (2 - 0.5 ** (count - 1)) * (0.5 * count / total + 0.5)
             scores[term] = scores.get(term, 0.0) + (score * _WHOLE_TEXT_FACTOR if is_whole else score)
+    if has_apostrophe:
+        joined = [word for word in each(found) if "'" in word.spelling and not word.is_stop_word]
+        found.update([Word(word.term, part, False) for word in each(joined) for part in each(parts_of(word.spelling))])
     return Vocabulary(scores, found)
 
 

@@ -120,7 +120,7 @@ class _TypedSearch(TextSearch):
     def _total(self, found: Vocabulary) -> float:
         scores = [clause.score(found) for clause in self.clauses]
         for clause, score in zip(self.clauses, scores, strict=True):
-            if not score and (clause.is_required or all(one.spelling != clause.spelling for one in each(found.words))):
+            if not score and (clause.is_required or not clause.fits_stop_word(found)):
                 return 0.0
         return fsum(scores)
 

@@ -65,6 +65,8 @@ def _bare_character(character: str) -> str:
 
 _LOWER: Final = Translation(_lower_character)
 _BARE: Final = Translation(_bare_character)
+# What people type for the letters that have no separate diacritic. `I` is left of a dotted one. Terms keep them all.
+_PLAIN: Final = str.maketrans({"ß": "ss", "æ": "ae", "œ": "oe", "ø": "o", "ł": "l", "đ": "d", "\u0131": "i", "I": "i"})
 _TURKISH: Final = str.maketrans("I\u0130", "\u0131i")
 
 
@@ -92,6 +94,32 @@ def ends_within_word(text: str, language: str) -> bool:
     return _words(is_english=language == "english").match(text[-1:]) is not None
 
 
+def parts_of(word: str) -> list[str]:
+    """Split a word at its apostrophes, and leave out a possessive `s`. Only English words can have an apostrophe."""
+    parts = [part for part in word.split("'") if part]
+    return parts[:-1] if parts[1:] and parts[-1] in ("s", "S") else parts
+
+
+def without_apostrophes(text: str, language: str) -> str:
+    """Replace each word by its `parts_of`, for both kinds of apostrophe. Drop stop words like `can't` beside others.
+
+    An index has `O'Brien` as one word, but two words if the apostrophe is typographic. The parts find both.
+    """
+    pattern = _words(is_english=language == "english")
+
+    def replaced(found: re.Match[str]) -> str:
+        word = found[0].strip("'")
+        return "" if "'" in word and word.lower() in stop_words(language) else " ".join(parts_of(word))
+
+    result = pattern.sub(replaced, text.replace("\u2019", "'"))
+    return result if pattern.search(result) else text.replace("'", " ")
+
+
+def spells_stop_word(spelling: str, language: str, *, is_prefix: bool) -> bool:
+    """Return whether this is the spelling of a stop word, or with `is_prefix` its beginning."""
+    return spelling in _stop_spellings(language, is_prefix=is_prefix)
+
+
 def comparable(text: str, language: str, sensitivity: Sensitivity) -> str:
     """Return the text in lower case and without diacritics, except for what `sensitivity` distinguishes."""
     parts = []
@@ -108,14 +136,24 @@ def _words(*, is_english: bool) -> re.Pattern[str]:
     return re.compile(f"[^{_DELIMITERS}]+" if is_english else f"[^'{_DELIMITERS}]+")
 
 
+@cache
+def _stop_spellings(language: str, *, is_prefix: bool) -> frozenset[str]:
+    whole = [_spelling(word) for word in stop_words(language)]
+    return frozenset([word[: end + 1] for word in whole for end in range(len(word))] if is_prefix else whole)
+
+
+def _spelling(lower: str) -> str:
+    return lower.translate(_BARE).translate(_PLAIN)
+
+
 def _word(word: str, language: str, sensitivity: Sensitivity) -> Word:
     if len(word) > _STEMMED_LENGTH:
-        spelling = comparable(word, language, sensitivity)
-        return Word(spelling, spelling, False)
+        term = comparable(word, language, sensitivity)
+        return Word(term, term.translate(_PLAIN), False)
     lower = _lower(word, language)
     stem = stemmer(language)(word if sensitivity.case else lower)
     term = stem if sensitivity.diacritics else stem.translate(_BARE)
-    return Word(term, lower.translate(_BARE), lower in stop_words(language))
+    return Word(term, _spelling(lower), lower in stop_words(language))
 
 
 _cached_word: Final = lru_cache(maxsize=20_000)(_word)

@@ -56,6 +56,8 @@ def test_bulk_commits_with_its_transaction(zkv_client: zkv.Client, model: Any) -
     with app.tenant("acme"):
         with pytest.raises(zkv.InvalidRequest):  # the bulk has stopped halfway
             app.transact(lambda txn: write(txn, "aba", True))
-        assert items.count_documents({}) == 0
+        with pytest.raises(zkv.BulkWriteError, match="or all of them if this error has ended a transaction") as caught:
+            app.transact(lambda txn: items.within(txn).bulk_write(inserts(model, "aba")))
+        assert (caught.value.result.inserted_count, items.count_documents({})) == (2, 0)
         app.transact(lambda txn: write(txn, "aba", False))
         assert [items.count_documents({"_id": id, "name": name}) for id, name in enumerate("ba")] == [1, 1]

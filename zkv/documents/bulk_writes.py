@@ -45,7 +45,10 @@ class BulkWriteError(DocumentError):
     `code` and `details` are those of the first error. An ordered bulk write runs no request after that one.
     """
 
-    advice = "see its `errors` and `result`, and repeat only the requests that have not taken effect"
+    advice = (
+        "see its `errors` and `result`, and repeat only the requests that have not taken effect, "
+        "or all of them if this error has ended a transaction"
+    )
     errors: dict[int, DocumentError]
     result: BulkWriteResult
 

@@ -124,7 +124,7 @@ def _requests(
     """Return the requests for the operations at these places, each with the places that it serves.
 
     The reads of a table share requests, and so do its small puts. The operations on a key that occurs several times
-    have a request each, which keeps their order. Raises InvalidRequest or TooLarge.
+    have a request each, which keeps the order of its writes. A read waits for none. Raises InvalidRequest or TooLarge.
     """
     requests: list[tuple[KeyRequest[Any], list[int]]] = []
     reads: defaultdict[str, list[int]] = defaultdict(list)

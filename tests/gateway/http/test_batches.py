@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from tests.gateway.http.memory_gateway import MemoryGateway, Reply
+from zkv.core.client.request import READ
 from zkv.core.client.retry_policy import batch_error
 from zkv.errors import Timeout
 from zkv.gateway.http import limits
@@ -72,3 +73,22 @@ def test_failure_of_one_key_leaves_the_others_their_results(more: Any, monkeypat
     monkeypatch.setattr(gateway.cluster, "_result", lambda request: batch_error(result(request) | failure))
     results = send(gateway, [{"key": key, **more} for key in "abc"]).json["results"]
     assert [one.get("problem", {}).get("status") for one in results] == [None, 504, None]
+
+
+@pytest.mark.parametrize("late", ["get", "put"])
+def test_reads_and_writes_of_one_key_keep_their_order(late: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    gateway = MemoryGateway()
+    ask = gateway.cluster.ask
+
+    async def overtaken(request: Any) -> Any:
+        await asyncio.sleep(0)
+        return await ask(request)
+
+    def ask_late(request: Any, **_: Any) -> Any:
+        is_late = (getattr(request, "kind", None) == READ) == (late == "get")
+        return asyncio.ensure_future(overtaken(request)) if is_late else ask(request)
+
+    monkeypatch.setattr(gateway.cluster, "ask", ask_late)
+    get = {"op": "get", "key": "k0"}
+    results = send(gateway, [get, PUTS[0], PUTS[1], get, {"op": "delete", "key": "k0"}, get]).json["results"]
+    assert [one["value"] for one in results if "key" in one] == [None, "1", None]

@@ -29,7 +29,7 @@ _RESULT_NAMES: Final = {rows.Put: "version", rows.Delete: "deleted", rows.Increm
 
 
 class BatchBody(msgspec.Struct, forbid_unknown_fields=True):
-    """The JSON body of a batch request: a list of independent get, put, delete and increment operations."""
+    """The JSON body of a batch request: a list of get, put, delete and increment operations."""
 
     operations: list[rows.Operation]
 
@@ -39,12 +39,12 @@ _transaction_body = a.decoder(TransactionBody)
 
 
 async def batch(call: Call) -> Response:
-    """Execute independent operations. The results are in the same order, and a failed operation has its error there."""
+    """Execute operations, each on its own. The results are in their order, and a failed one has its error there."""
     if b"idempotency-key" in call.request.headers:
         raise InvalidRequest("a batch takes no Idempotency-Key", advice="use /v1/transactions")
     operations = a.from_json(call.request.body, _batch_body).operations
     client, charge = open_tables(call, operations), Charge()
-    rounds = [operations[at : at + BATCH_OPERATIONS_MAX] for at in range(0, len(operations), BATCH_OPERATIONS_MAX)]
+    rounds = _rounds(operations)
     try:
         if len(rounds) > 1:
             charge.require(large_bodies.ITEM_BYTES * len(operations))
@@ -57,6 +57,20 @@ async def batch(call: Call) -> Response:
         return Response(200, b'{"results":[%b]}\n' % b",".join(parts))
     finally:
         charge.set(0)
+
+
+def _rounds(operations: list[rows.Operation]) -> list[list[rows.Operation]]:
+    """Divide a batch, so that no round both reads and writes a row: a read does not wait for the writes in flight."""
+    rounds: list[list[rows.Operation]] = []
+    reads: dict[tuple[str, bytes], bool] = {}  # whether the last round reads a row, or writes it
+    for one in operations:
+        row, is_read = (one.table, one.name()), type(one) is rows.Get
+        if not rounds or len(rounds[-1]) == BATCH_OPERATIONS_MAX or reads.get(row, is_read) != is_read:
+            rounds.append([])
+            reads.clear()
+        reads[row] = is_read
+        rounds[-1].append(one)
+    return rounds
 
 
 class _Batch:
@@ -124,7 +138,7 @@ def _requests(
     """Return the requests for the operations at these places, each with the places that it serves.
 
     The reads of a table share requests, and so do its small puts. The operations on a key that occurs several times
-    have a request each, which keeps the order of its writes. A read waits for none. Raises InvalidRequest or TooLarge.
+    have a request each, which keeps their order. Raises InvalidRequest or TooLarge.
     """
     requests: list[tuple[KeyRequest[Any], list[int]]] = []
     reads: defaultdict[str, list[int]] = defaultdict(list)

@@ -281,7 +281,7 @@ def test_caught_error_after_some_writes_refuses_the_commit(app: Application, ope
 def test_insert_of_several_commands_acts_and_counts_as_one(
     app: Application, ordered: bool, codes: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zkv.documents.methods._INSERT_MAX", 2)
+    monkeypatch.setattr("zkv.documents.methods.STATEMENTS_MAX", 2)
     with pytest.raises(zkv.DocumentError) as raised:
         app.shop.orders.insert_many([{"code": code} for code in (1, 2, 3, 1, 2, 4, 5)], ordered=ordered)
     assert app.shop.orders.distinct("code") == codes
@@ -292,7 +292,7 @@ def test_insert_of_several_commands_acts_and_counts_as_one(
 def test_unordered_insert_that_skips_duplicates_is_committed(
     app: Application, field: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("zkv.documents.methods._INSERT_MAX", 3)
+    monkeypatch.setattr("zkv.documents.methods.STATEMENTS_MAX", 3)
     app.shop.orders.insert_one({field: 2})
 
     def take(txn: zkv.Transaction) -> None:

@@ -10,6 +10,7 @@ from zkv.client.migrations.declarations import DeclaredCollection
 from zkv.client.migrations.forms import in_form, models_of
 from zkv.client.migrations.lost_rules import ReleaseComparison, Weakened, ended_rules
 from zkv.client.migrations.records import RecordsRun
+from zkv.client.migrations.refusals import RefusedCalls
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
 from zkv.client.migrations.stored_names import with_own_names
 from zkv.client.models.methods import Declaration
@@ -87,6 +88,7 @@ class CollectionRun:
         if releases.ends_languages:
             yield from self._replace_text_index(releases)
         backfills = Backfills(self._name, self._declared.migrations, self._forms)
+        calls = yield from self._refused_calls()
         read, total = 0, (yield from store.count(self._namespace))
 
         def add_page(outcomes: Sequence[Outcome]) -> None:
@@ -95,6 +97,7 @@ class CollectionRun:
                 for finding in backfills.skipped(outcome):
                     count_in(report.problems, finding, [shown(outcome.document["_id"])])
                 self._records.note(outcome.document)
+                self._count_calls(calls, outcome)
                 for finding in releases.misread(outcome.document) if self._count(outcome) else ():
                     self._is_weakened = True
                     count_in(report.problems, finding, [shown(outcome.document["_id"])])
@@ -119,6 +122,19 @@ class CollectionRun:
         if any(step.subject == self._name for step in report.steps):
             self._add_duplicates(existing, "existing unique index")
         self._add_duplicates([*new, *of_ids.values()], "unique index")
+
+    def _refused_calls(self) -> Steps[RefusedCalls | None]:
+        """Only a check looks for them, because a run could do nothing about them."""
+        state = self._store._state
+        collection = (yield from state.catalogue.without_view(self._namespace)) if self._report.is_check else None
+        return None if collection is None else RefusedCalls(collection, self._models, state.environment().now_ms)
+
+    def _count_calls(self, calls: RefusedCalls | None, outcome: Outcome) -> None:
+        if calls is not None and outcome.rejection is None:
+            for finding in calls.problems(outcome.document):
+                count_in(self._report.problems, finding, [shown(outcome.document["_id"])])
+            for finding in calls.warnings(outcome.document):
+                count_in(self._report.warnings, finding, [shown(outcome.document["_id"])])
 
     def _replace_text_index(self, releases: ReleaseComparison) -> Steps[None]:
         """Replace an index that reads the field `language`, before the documents can get that field."""

@@ -42,7 +42,7 @@ def in_form(models: Sequence[Declaration[Any]], document: Document, kept: set[st
             forms[model] = model.form.migrated(document, kept)
         except CodecError as error:
             reasons.append(str(error.__cause__ or error.what))
-            if _reads(model, document):
+            if reads(model, document, is_wary=False):
                 problem = f"cannot be stored in the form of {model.mapping.model.__name__}"
                 raise Rejected(problem, f"{reasons[-1]}; {_ADVICE}") from error
     if models and not forms:
@@ -64,9 +64,10 @@ def _reads_same(model: Declaration[Any], before: Document, after: Document) -> b
         return False
 
 
-def _reads(model: Declaration[Any], document: Document) -> bool:
+def reads(model: Declaration[Any], document: Document, *, is_wary: bool) -> bool:
+    """Whether the model can read the document. See `ModelMapping.read` for `is_wary`."""
     try:
-        model.mapping.read(document, is_wary=False)
+        model.mapping.read(document, is_wary=is_wary)
     except CodecError:
         return False
     return True

@@ -7,6 +7,7 @@ from zkv.client.migrations.collections import CollectionRun
 from zkv.client.migrations.declarations import Declarations, DeclaredCollection
 from zkv.client.migrations.placements import PlacementsRun
 from zkv.client.migrations.queues import migrate_queues
+from zkv.client.migrations.refusals import refused_declaration
 from zkv.client.migrations.report import MigrationReport, Progress
 from zkv.client.migrations.templates import store_template
 from zkv.client.migrations.tenants import TenantsRun, inside
@@ -39,6 +40,10 @@ def migrate(
     misplaced = yield from placements.misplaced(declared.per_tenant)
     for name in misplaced:
         collections.pop(name, None)
+    for name in list(collections) if check else ():  # also if no tenant has the collection yet
+        if problem := refused_declaration(name, collections[name]):
+            report.problems.append(problem)
+            del collections[name]
     # Before the tenants are listed, so that a collection that this run misses begins with the new declarations.
     for name in sorted(declared.per_tenant.keys() - misplaced) if not check and tenant is None else ():
         one = collections.get(name, DeclaredCollection())

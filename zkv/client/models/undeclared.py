@@ -8,7 +8,7 @@ the same id. If it is certainly another one, they go with the old object. In all
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -45,6 +45,28 @@ def declared_fields(values: Values, stored: Document, shape: Shape, fields: Sequ
     of_union = {one.stored for kind in shape.models for one in fields_in(kind)} if shape.models[1:] else ()
     rest = {name: one for name, one in stored.items() if name not in found}
     return found | {name: one for name, one in rest.items() if shape.entries.options or name in of_union}
+
+
+def unsavable_fields(values: Values, stored: Document, fields: Sequence[Field]) -> Iterator[tuple[Any, str]]:
+    """Yield the model and an undeclared field of each nested object that `Merge` refuses to save once it is changed."""
+    for field in fields:
+        yield from _unsavable(values, stored.get(field.stored), field.shape)
+
+
+def _unsavable(values: Values, stored: Any, shape: Shape) -> Iterator[tuple[Any, str]]:
+    if isinstance(stored, list):
+        for at, item in enumerate(stored):
+            yield from _unsavable(values, item, shape.item(at))
+    elif isinstance(stored, dict) and not shape.models:
+        for entry in stored.values() if shape.entries.options else ():
+            yield from _unsavable(values, entry, shape.entries)
+    elif isinstance(stored, dict) and not shape.allows(object) and not shape.entries.options:
+        fields = fields_in(kind := values.model_of(stored, shape))
+        shown = {one.stored: stored[one.stored] for one in fields if one.stored in stored}
+        others = stored.keys() - shown.keys()
+        if others and extra_of(kind) == "ignore" and not converts_objects(kind) and not _has_id(stored, shown):
+            yield kind, min(others)
+        yield from unsavable_fields(values, stored, fields)
 
 
 class Merge:

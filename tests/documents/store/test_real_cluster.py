@@ -180,7 +180,7 @@ def test_failed_import_tells_how_many_documents_are_stored(
 
     def fail_later(client: Any, steps: Any) -> Any:
         calls.append(steps)
-        if len(calls) == 2:
+        if len(calls) == 3:  # the first reads the declared models
             raise Unavailable("no leader")
         return run(client, steps)
 

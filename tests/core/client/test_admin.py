@@ -165,6 +165,17 @@ def test_silent_coordinator_means_unknown_effect(cluster: FakeCluster) -> None:
     assert (silent.effect, dead.effect) == ("unknown", "none")
 
 
+def test_slow_change_is_not_taken_for_a_silent_coordinator(cluster: FakeCluster) -> None:
+    original = cluster.reply_to
+    cluster.reply_to = lambda to, frame: None if isinstance(frame, m.SplitTable) else original(to, frame)  # type: ignore[method-assign]
+    slow = cluster.result(admin.split_table("default", "m"), timeout_ms=5_000)
+    cluster.silent.add(COORDINATOR)
+    silent = cluster.result(admin.split_table("default", "m"), timeout_ms=2_500)
+    assert (slow.what, slow.effect) == ("the coordinator has not finished the change within 5 s", "unknown")
+    assert "`zkv operators`" in slow.advice
+    assert silent.what == "no answer from a coordinator within 2.5 s"
+
+
 def test_change_missing_in_map_has_effect_done(cluster: FakeCluster) -> None:
     cluster.result(ops.get("warm"))
     cluster.run(for_ms=10)

@@ -39,6 +39,7 @@ STATS_MS: Final = 1_000  # a process that has not sent its statistics by then ha
 CONNECT_MS: Final = 500  # how long a request for statistics waits for missing connections
 _CONNECT_POLL_MS: Final = 20
 _IMMEDIATE_REDIRECTS_MAX: Final = 3
+_UNFINISHED_ADVICE: Final = "`zkv status` shows the nodes that are down, and `zkv operators` the changes that go on"
 _EFFECTS: Final[dict[int, Effect]] = {EFFECT_NONE: "none", EFFECT_DONE: "done"}
 _ERRORS: Final[dict[str, type[ZkvError]]] = {
     kind.__name__: kind
@@ -439,6 +440,9 @@ class AdminCalls:
             return Timeout(what, effect="none", advice="give a longer timeout")
         if call.maybe_applied or self._awaits_reply(call):
             effect: Effect = "unknown" if _changes(call.request.command) and not call.finds_table else "none"
+            if effect == "unknown" and not call.detail and self._answers_probes(call, now_ms):
+                what = f"the coordinator has not finished the change within {waited}"
+                return Timeout(what, effect=effect, advice=_UNFINISHED_ADVICE)
             detail = f": {call.detail}" if call.detail else ""
             what = "no success" if detail else "no answer from a coordinator"
             return Timeout(f"{what} within {waited}{detail}", effect=effect)
@@ -448,6 +452,13 @@ class AdminCalls:
             return rejection
         advice = (self._endpoints.wrong_port_advice() or NO_CLUSTER_ADVICE) if unreachable else None
         return Unavailable(f"no success within {waited}: {reason}", advice=advice)
+
+    def _answers_probes(self, call: _Call, now_ms: int) -> bool:
+        """Whether the coordinator has answered a recent probe, although a slow change has no reply yet."""
+        endpoint = self._endpoints.by_address.get(call.coordinator)
+        if endpoint is None:
+            return False
+        return endpoint.confirmed_ms > max(call.submitted_ms, now_ms - 2 * wait_ms(ATTEMPT_MS, endpoint.distance_ms))
 
     def _new_id(self) -> int:
         self._next_id += 1

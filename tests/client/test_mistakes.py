@@ -18,6 +18,25 @@ def server() -> Iterator[FakeServer]:
         yield server
 
 
+def test_delete_range_refuses_a_start_that_looks_like_a_prefix(server: FakeServer) -> None:
+    async def delete(*, by_handle: bool) -> None:
+        async with await zkv.connect_async(server.coordinator) as client:
+            await (client.table("default") if by_handle else client).delete_range("user:")
+
+    with zkv.connect(server.coordinator) as client:
+        table = client.table("default")
+        client.mput({"user:1": "Ada", "visits": "7"})
+        for call in (
+            lambda: table.delete_range("user:"),
+            lambda: client.delete_range("user:"),
+            lambda: asyncio.run(delete(by_handle=True)),
+            lambda: asyncio.run(delete(by_handle=False)),
+        ):
+            with pytest.raises(zkv.InvalidRequest, match="prefix=KEY"):
+                call()
+        assert table.delete_range("visits", None) == client.delete_range(start="user:") == 1
+
+
 def test_scan_that_starts_at_the_name_of_a_table_warns_at_the_caller(server: FakeServer) -> None:
     async def scan() -> None:
         async with await zkv.connect_async(server.coordinator) as client:

@@ -1,7 +1,6 @@
 """The operations of several requests behave alike in the synchronous and the asyncio client, with real processes."""
 
 import asyncio
-import warnings
 from array import array
 from collections.abc import Iterator
 from contextlib import suppress
@@ -153,19 +152,6 @@ def test_wait_and_delete_range(client: Any, key: str) -> None:
     assert not client.wait(prefix=f"{key}/", table=TABLE, timeout_s=timedelta(milliseconds=150))
     assert client.delete_range(f"{key}/0", f"{key}/1", table=TABLE) == 1
     assert client.delete_range(prefix=key, table=TABLE) == 3
-
-
-def test_lone_positional_start_of_delete_range_warns(address: str, other: zkv.Client) -> None:
-    async def delete() -> None:
-        async with await zkv.connect_async(address) as client:
-            await client.delete_range("zz", table=TABLE)
-
-    for call in (lambda: other.delete_range("zz", table=TABLE), lambda: asyncio.run(delete())):
-        with pytest.warns(UserWarning, match="prefix=") as caught:
-            call()
-        assert [one.filename for one in caught] == [__file__]
-    with warnings.catch_warnings(action="error"):
-        assert other.delete_range(start="zz", table=TABLE) == other.delete_range("zz", None, table=TABLE) == 0
 
 
 def test_snapshot_shows_one_moment(client: Any, key: str) -> None:

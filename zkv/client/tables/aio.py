@@ -11,6 +11,7 @@ from zkv.client.shared_methods import twin_of
 from zkv.client.tables.blocking import Bound, Table, TableScan, TableTransaction, TableWatch, TableWrites, time_left
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.core.apps.memoize.entry import MemoPolicy
+from zkv.core.client.calls import refuses_start_alone
 from zkv.core.client.changefeeds.changefeed import KEEP_S
 from zkv.core.client.codecs.value_codec import AnyCodec
 from zkv.core.client.durations import Duration
@@ -262,6 +263,7 @@ class AsyncTable(Generic[T]):
         found = await self._client.mdelete(wanted, table=self.name, w=w, timeout_s=timeout_s)
         return as_given(wanted, found) if is_short(wanted) else await converted(as_given, wanted, found)
 
+    @refuses_start_alone
     async def delete_range(
         self,
         start: Bytes | None = None,

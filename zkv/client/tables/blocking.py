@@ -9,6 +9,7 @@ from zkv.client.memoize.memoized import Memoized, needs_options
 from zkv.client.scan_iterators import ScanIterator
 from zkv.client.transactions.blocking import Transaction
 from zkv.core.apps.memoize.entry import MemoPolicy
+from zkv.core.client.calls import refuses_start_alone
 from zkv.core.client.changefeeds.changefeed import KEEP_S
 from zkv.core.client.codecs.value_codec import AnyCodec
 from zkv.core.client.durations import Duration
@@ -336,6 +337,7 @@ class Table(Generic[T]):
         wanted = all_of(keys, "keys")
         return as_given(wanted, self._client.mdelete(wanted, table=self.name, w=w, timeout_s=timeout_s))
 
+    @refuses_start_alone
     def delete_range(
         self,
         start: Bytes | None = None,

@@ -4,10 +4,9 @@ Each function returns the request or the steps of the method, and the timeout.
 """
 
 import inspect
-import warnings
 from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
-from typing import Any, ParamSpec, Protocol, TypeVar, get_args
+from typing import Any, ParamSpec, Protocol, TypeVar, cast, get_args
 
 from zkv.core.access.rules import AccessRules
 from zkv.core.client import admin
@@ -21,10 +20,11 @@ from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions import change_waits
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.core.staged_names import staged
-from zkv.errors import TableExists
+from zkv.errors import InvalidRequest, TableExists
 
 P = ParamSpec("P")
 T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
 Call = tuple[Request[T], Duration | None]
 ReadCall = tuple[KeyRequest[T], Duration | None]
 StepsCall = tuple[Steps[T], Duration | None]
@@ -222,15 +222,19 @@ def shard_map(*, timeout_s: Duration | None = None) -> Call[MapSnapshot]:
     return admin.shard_map(), timeout_s
 
 
-def _warns_of_start_alone(call: Callable[P, T]) -> Callable[P, T]:
-    @wraps(call)
-    def checked(*args: P.args, **kwargs: P.kwargs) -> T:
-        if len(args) == 2 and not kwargs.keys() & {"end", "prefix"}:  # `self` and `start`
-            what = "delete_range(KEY) deletes all rows from KEY on: write start=KEY for that, or prefix=KEY"
-            warnings.warn(what, stacklevel=3)
-        return call(*args, **kwargs)
+def refuses_start_alone(delete_range: F) -> F:
+    """Decorate a method `delete_range` so that it refuses a lone positional key, which could be meant as a prefix."""
 
-    return checked
+    def checked(*args: Any, **kwargs: Any) -> Any:
+        if len(args) == 2 and not kwargs.keys() & {"end", "prefix"}:  # `self` and `start`
+            advice = "write prefix=KEY for the keys that begin with it, or start=KEY for all from it on"
+            raise InvalidRequest("delete_range(KEY) does not say where the deletion ends", advice=advice)
+        return delete_range(*args, **kwargs)
+
+    async def awaited(*args: Any, **kwargs: Any) -> Any:
+        return await checked(*args, **kwargs)
+
+    return cast(F, wraps(delete_range)(awaited if inspect.iscoroutinefunction(delete_range) else checked))
 
 
 class Machine(Protocol):
@@ -250,7 +254,7 @@ class StepCalls:
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
 
-    @_warns_of_start_alone
+    @refuses_start_alone
     def delete_range(
         self,
         start: Bytes | None = None,
@@ -264,7 +268,7 @@ class StepCalls:
 
         This is not atomic: the rows are deleted in batches of up to 1,000. After an error, a part of them is deleted. A
         row that is written meanwhile is kept. `timeout_s` applies to each batch. Raises InvalidRequest without any
-        bound. A positional `start` alone gives a UserWarning, because it looks like a prefix.
+        bound, and for a positional `start` alone, which looks like a prefix.
         """
         return RangeDelete(table, start=start, end=end, prefix=prefix).run(), timeout_s
 

@@ -50,6 +50,8 @@ nav:
       - guides/tenants.md
       - guides/reports.md
       - guides/watching.md
+      - guides/attachments.md
+      - guides/erasing.md
       - guides/changing-an-app.md
       - guides/jobs.md
       - guides/documents.md

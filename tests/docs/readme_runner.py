@@ -1,10 +1,12 @@
 """Runs the README's commands as printed, in a network namespace: `python -m tests.docs.readme_runner DIRECTORY`.
 
 DIRECTORY has zkv in its `.venv`. It is a clone, or else a user's project, which has neither `bin/up` nor the Procfile.
+With `--report` after it, only the program with the report runs, on a new cluster.
 """
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -22,6 +24,7 @@ from zkv.lab.chaos import isolation
 
 README = ROOT / "README.md"
 ACTIVATE = ". .venv/bin/activate"
+INSTALL_SQL = 'pip install "zkv[sql]"'
 _WITHIN_S = 120
 _VARYING_NUMBER = re.compile(r"~[\d.]+")
 
@@ -52,6 +55,17 @@ def has_its_share(shell: Shell, explain_node: str) -> bool:
     return int(replicas) >= 0.8 * float(share)  # the balancer tolerates a small difference in each table
 
 
+def run_program(*, has_sql: bool) -> None:
+    """Run the blocks of Python that are no files as one program. Without the extra `sql`, its report must name that."""
+    blocks = [block for block in blocks_of(README) if block.language == "python" and not block.file_name]
+    words = [".venv/bin/python", "-c", "".join(block.code for block in blocks)]
+    process = subprocess.run(words, stderr=subprocess.PIPE, text=True, check=False)
+    if has_sql:
+        assert process.returncode == 0, process.stderr
+    else:
+        assert INSTALL_SQL in process.stderr, process.stderr
+
+
 def run_blocks(shell: Shell) -> None:
     assert f"`{ACTIVATE}`" in prose_of(README)
     shell.run(ACTIVATE, must_succeed=True)
@@ -64,8 +78,6 @@ def run_blocks(shell: Shell) -> None:
             assert is_shown(printed, _VARYING_NUMBER.sub("...", shown)), f"the README shows:\n{shown}"
         if block.file_name:
             Path(block.file_name).write_text(block.code)
-        elif block.language == "python":
-            subprocess.run([".venv/bin/python", "-c", block.code], check=True)
     [console] = re.findall(r"<(http://127\.0\.0\.1:\d+/)>", prose_of(README))
     with build_opener(ProxyHandler({})).open(console) as response:
         assert b"<h2>Nodes</h2>" in response.read()
@@ -84,15 +96,20 @@ def run_procfile(shell: Shell) -> None:
         wait_until(lambda: "restarting in" in log.read_text() and is_healthy(), "node1 is back", within_s=_WITHIN_S)
 
 
-def main(directory: Path) -> int:
+def main(directory: Path, *, only_report: bool) -> int:
     if isolation.enter():
         return NO_NETWORK
     os.chdir(directory)
     signal.signal(signal.SIGINT, signal.default_int_handler)  # children would inherit an ignored signal
     shell, is_clone = Shell(directory), Path("Procfile").exists()
     up = f"exec {command_of('bin/up')}" if is_clone else f"{ACTIVATE}; exec {command_of('zkv up')}"
+    if only_report:
+        shutil.rmtree("data")
     with until_ctrl_c(up) as log:
         wait_until(lambda: "Press Ctrl-C" in log.read_text(), "the cluster serves", within_s=_WITHIN_S)
+        run_program(has_sql=is_clone or only_report)
+        if only_report:
+            return 0
         run_blocks(shell)
     if is_clone:
         run_procfile(shell)
@@ -103,4 +120,4 @@ def main(directory: Path) -> int:
 
 
 if __name__ == "__main__":
-    raise SystemExit(main(Path(sys.argv[1])))
+    raise SystemExit(main(Path(sys.argv[1]), only_report="--report" in sys.argv))

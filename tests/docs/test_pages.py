@@ -1,10 +1,12 @@
-"""The links of the manual."""
+"""The links of the manual, and the length of its path to a first app."""
 
 import functools
 import re
 from pathlib import Path
 
 from tests.docs.pages import ALL_PAGES, ROOT, name_of, prose_of
+
+_FIRST_APP_WORDS_MAX = 4_000
 
 
 @functools.cache
@@ -31,3 +33,12 @@ def test_pages_that_the_code_names_exist() -> None:
     texts = {name_of(path): path.read_text() for path in files if path.is_file()}
     links = [(name, link) for name in texts for link in re.findall(r"\bdocs/[\w/.-]+\.md(?:#[\w-]+)?", texts[name])]
     assert [f"{name}: {link}" for name, link in links if not resolves(link, ROOT)] == []
+
+
+def test_one_short_page_leads_to_a_first_app() -> None:
+    page = ROOT / "docs/start/getting-started.md"
+    of_readme = prose_of(ROOT / "README.md").partition("## Use it in your project")[2].partition("\n## ")[0]
+    of_index = prose_of(ROOT / "docs/README.md").partition("\n## ")[0]
+    for text in of_readme, of_index:
+        assert re.findall(r"\b(?:start|guides)/[\w-]+\.md", text) == ["start/getting-started.md"]
+    assert len(page.read_text().split()) <= _FIRST_APP_WORDS_MAX  # with its code

@@ -180,8 +180,7 @@ def test_warning_names_the_objects_that_a_save_refuses(
     report = app.migrate(check=True)
     assert report.passed
     assert [(one.examples, "`lat`" in one.detail) for one in report.warnings] == [(["0"], True)] * is_refused
-    person = things.find_one({"id": 0})
-    assert person is not None
+    person: Any = things.find_one({"id": 0})
     address = person.address if place is None else person.address[place]
     (address if isinstance(address, dict) else vars(address))["city"] = "Oslo"
     if is_refused:

@@ -19,6 +19,9 @@ from zkv.cli.main import run
 from zkv.client.reports.pool import MEMORY_VARIABLE
 from zkv.documents.store.following.follower import Follower
 from zkv.documents.store.following.snapshot_source import SnapshotSource
+from zkv.files.documents import write_documents
+from zkv.files.formats import Format
+from zkv.files.formula_guards import GUARD
 
 pytestmark = pytest.mark.cluster
 Command = Callable[..., tuple[str, str]]
@@ -98,7 +101,7 @@ def test_parquet_has_exact_sums_and_times_in_utc(sql: Command) -> None:
 
 
 def test_csv_and_jsonl_have_exact_values(sql: Command) -> None:
-    sql(SUMS, "--all-tenants", "--out", "sums.csv")
+    sql(SUMS, "--all-tenants", "--out", "sums.csv", "--format", "csv")
     sql(SUMS, "--all-tenants", "--out", "sums.jsonl")
     lines, made = Path("sums.csv").read_text().splitlines(), "2026-03-01 23:30:00+00"
     nested = [{"ids": ODD, "made": made}]
@@ -108,6 +111,18 @@ def test_csv_and_jsonl_have_exact_values(sql: Command) -> None:
     assert json.loads(next(csv.DictReader(lines))["nested"]) == nested
     first, _ = map(json.loads, Path("sums.jsonl").read_text().splitlines())
     assert first == {"tenant": "globex", "ids": ODD, "total": str(LONG), "made": made, "note": None, "nested": nested}
+
+
+def test_file_named_csv_is_guarded_as_an_export_is(sql: Command) -> None:
+    row = {"=title": "=1+1", "code": "00123", "inner": "a;@b", "n": -5, "id": ODD, "share": -1.5, "none": None}
+    query = "SELECT " + ", ".join(f'{"NULL" if one is None else repr(one)} AS "{name}"' for name, one in row.items())
+    sql(query, "--out", "a.csv")
+    text = Path("a.csv").read_bytes()
+    assert f"{GUARD}=1+1".encode() in text
+    assert text == b"".join(write_documents([row], Format.spreadsheet, lambda _: None))
+    sql(query, "--out", "a.txt", "--format", "csv")
+    assert Path("a.txt").read_text().splitlines()[1] == f"=1+1,00123,a;@b,-5,{ODD},-1.5,"
+    assert "--out" in sql(query, "--format", "csv", code=2)[1]
 
 
 @pytest.mark.parametrize("name", ["old.parquet", "old.csv", "old.jsonl"])

@@ -165,14 +165,19 @@ class _Remarks:
 
 
 def _csv_lines(documents: Iterable[Document], form: Format, tell: Callable[[str], None]) -> Iterator[bytes]:
-    is_guarded = form is Format.spreadsheet
     with document_table(documents, tell) as (types, rows, options):
         if not types:
             return
-        yield BYTE_ORDER_MARK * is_guarded + _csv_line(list(map(guarded_text if is_guarded else escaped, types)))
-        guards = [_GUARDS.get(kind, guarded) if is_guarded else escaped for kind in types.values()]
-        yield from (_csv_line([guard(cell) for guard, cell in zip(guards, row, strict=True)]) for row in rows)
+        yield from table_lines(types, rows, form)
         tell(f"to restore the types, import the file with: {options}")
+
+
+def table_lines(types: Mapping[str, str], rows: Iterable[Iterable[str]], form: Format) -> Iterator[bytes]:
+    """Yield the header and the rows as csv. For a spreadsheet, the type of a column chooses the guards of its cells."""
+    is_guarded = form is Format.spreadsheet
+    yield BYTE_ORDER_MARK * is_guarded + _csv_line(list(map(guarded_text if is_guarded else escaped, types)))
+    guards = [_GUARDS.get(kind, guarded) if is_guarded else escaped for kind in types.values()]
+    yield from (_csv_line([guard(cell) for guard, cell in zip(guards, row, strict=True)]) for row in rows)
 
 
 def _naming_a_wrapper(lines: Iterator[Line], tell: Callable[[str], None]) -> Iterator[Line]:

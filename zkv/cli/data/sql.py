@@ -5,9 +5,10 @@ The command imports DuckDB late, because its help must work without it.
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from enum import StrEnum
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, BinaryIO, Final, TypeVar
 
 import typer
 
@@ -26,10 +27,33 @@ from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.following.batches import Batch, Scope
 from zkv.documents.store.following.snapshot_source import SnapshotSource
 from zkv.errors import InvalidRequest, ZkvError
+from zkv.files.documents import table_lines
+from zkv.files.formats import Format
 from zkv.storage.whole_files import whole_file
 
 T = TypeVar("T")
-_WRITERS: Final = {".csv": outputs.write_csv, ".jsonl": outputs.write_jsonl, ".parquet": outputs.write_parquet}
+
+
+class ReportFormat(StrEnum):
+    """The formats of the file. `spreadsheet` is csv with the guards of `zkv export`."""
+
+    csv = "csv"
+    spreadsheet = "spreadsheet"
+    jsonl = "jsonl"
+    parquet = "parquet"
+
+
+def _write_spreadsheet(file: BinaryIO, query: Query) -> None:
+    file.writelines(table_lines(*outputs.cells(query), Format.spreadsheet))
+
+
+_BY_SUFFIX: Final = {".csv": ReportFormat.spreadsheet, ".jsonl": ReportFormat.jsonl, ".parquet": ReportFormat.parquet}
+_WRITERS: Final = {
+    ReportFormat.csv: outputs.write_csv,
+    ReportFormat.spreadsheet: _write_spreadsheet,
+    ReportFormat.jsonl: outputs.write_jsonl,
+    ReportFormat.parquet: outputs.write_parquet,
+}
 
 
 def sql(
@@ -43,6 +67,10 @@ def sql(
     ] = False,
     out: Annotated[
         Path | None, typer.Option(metavar="FILE", dir_okay=False, help="Write a *.csv, *.jsonl or *.parquet file.")
+    ] = None,
+    form: Annotated[
+        ReportFormat | None,
+        typer.Option("--format", "-f", help="Format; default: by the file's name (*.csv: spreadsheet)."),
     ] = None,
     address: o.AddressOption = o.ADDRESS,
     as_json: o.JsonOption = False,
@@ -60,13 +88,16 @@ def sql(
         raise InvalidRequest("--tenant excludes --all-tenants", advice="leave one of them out")
     if out is not None and as_json:
         raise InvalidRequest("--out excludes --json", advice="name the file *.jsonl")
-    if out is not None and out.suffix.lower() not in _WRITERS:
-        raise InvalidRequest(f"the name {out} tells no format", advice=f"end it with one of {', '.join(_WRITERS)}")
+    if out is None and form is not None:
+        raise InvalidRequest("--format needs a file", advice="give --out FILE")
+    if out is not None and form is None and out.suffix.lower() not in _BY_SUFFIX:
+        advice = f"end it with one of {', '.join(_BY_SUFFIX)}, or give --format"
+        raise InvalidRequest(f"the name {out} tells no format", advice=advice)
     with app_of_module(context, module, address) as app, app.tenant(tenant):
         report = _SnapshotReport(app, query, all_tenants=all_tenants)
         if out is not None:
             with whole_file(str(out)) as file:
-                report.run(partial(_WRITERS[out.suffix.lower()], file), [file.name])
+                report.run(partial(_WRITERS[form or _BY_SUFFIX[out.suffix.lower()]], file), [file.name])
             return
         result = report.run(lambda query: list(outputs.json_lines(query)) if as_json else outputs.texts(query))
     if isinstance(result, outputs.Texts):

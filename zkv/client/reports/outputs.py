@@ -28,6 +28,12 @@ _PARQUET: Final[Types] = (
     _EVERYWHERE | dict.fromkeys(("decimal", "blob", *_ZONED)) | dict.fromkeys(_HUGE, "DECIMAL(38, 0)")
 )
 _JSON: Final[Types] = _EVERYWHERE | dict.fromkeys(_HUGE)
+_CELL_TYPES: Final = (  # as an export of documents names them; all others are "text"
+    dict.fromkeys((*_INTEGERS, *_HUGE), "long")
+    | dict.fromkeys(("float", "double"), "double")
+    | dict.fromkeys(("date", "time", *_ZONED, *_ZONED_IDS), "date")
+    | {"decimal": "decimal", "boolean": "bool"}
+)
 _ROW_GROUP_SHARE: Final = 16  # of the memory of a query; DuckDB needs several copies of a group of rows to write it
 _FETCHED: Final = 2_048
 _TEXT_OR_NOT_FINITE: Final = re.compile(r'"(?:[^"\\]|\\.)*+"|(NaN|-?Infinity)')
@@ -94,6 +100,14 @@ def texts(query: Query) -> Texts:
     columns = _columns(query, _JSON)
     rows = query.connection.execute(_select([one.text for one in columns]), [query.statement.query]).fetchall()
     return Texts([one.name for one in columns], [one.kind.id in _NUMBERS for one in columns], rows)
+
+
+def cells(query: Query) -> tuple[dict[str, str], Iterator[list[str]]]:
+    """Return the type of each column by its name, and the rows as texts, which are fetched in parts. NULL is empty."""
+    columns = _columns(query, _JSON)
+    result = query.connection.execute(_select([one.text for one in columns]), [query.statement.query])
+    rows = ([cell or "" for cell in row] for some in iter(lambda: result.fetchmany(_FETCHED), []) for row in some)
+    return {one.name: _CELL_TYPES.get(one.kind.id, "text") for one in columns}, rows
 
 
 def _in_quotes(found: re.Match[str]) -> str:

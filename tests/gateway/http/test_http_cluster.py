@@ -104,6 +104,42 @@ def test_a_repeated_request_takes_effect_once(address: str) -> None:
     assert (status, json.loads(problem)["effect"]) == (422, "none")
 
 
+def test_a_repeated_put_or_delete_keeps_a_later_write(address: str, cluster: Cluster) -> None:
+    row = f"{KEYS}/repeated"
+    for method, path, body in (("PUT", f"{row}?ttl=1h", "a" * 2**20), ("DELETE", row, "")):
+        first = ask(address, method, path, body, Idempotency_Key=method)
+        with cluster.client(timeout_s=20) as client:
+            entry = client.get_entry("repeated")
+        assert (entry and (entry.value.decode() == body, entry.ttl_s is not None)) == ((True, True) if body else None)
+        ask(address, "PUT", row, "later")
+        assert ask(address, method, path, body, Idempotency_Key=method) == first
+        assert ask(address, "GET", row) == (200, "later")
+    assert ask(address, "PUT", row, "", Idempotency_Key="DELETE")[0] == 422
+    assert ask(address, "PUT", f"{row}?w=all", "b", Idempotency_Key="all")[0] == 400
+    assert ask(address, "PUT", row, "b" * (2**20 + 1), Idempotency_Key="large")[0] == 413
+    assert ask(address, "GET", row) == (200, "later")
+    ask(address, "PUT", row, "b" * 2**21)
+    assert ask(address, "DELETE", row, Idempotency_Key="large")[0] == 204
+
+
+@pytest.mark.parametrize("method", ["PUT", "DELETE"])
+def test_an_idempotency_key_changes_no_status(address: str, method: str) -> None:
+    row = f"{KEYS}/conditional"
+
+    def outcome(exists: bool, name: str, tags: str, **headers: str) -> tuple[int, tuple[int, str]]:
+        version = json.loads(ask(address, "PUT", row, "old")[1])["version"]
+        if not exists:
+            ask(address, "DELETE", row)
+        status, _ = ask(address, method, row, "new", **{name: tags.format(version)}, **headers)
+        return status, ask(address, "GET", row)
+
+    for exists in (False, True):
+        for name in ("If_Match", "If_None_Match"):
+            for tags in ("*", '"{}"', '"999999999"', '"999999999", "{}"'):
+                case = (exists, name, tags)
+                assert outcome(*case, Idempotency_Key=f"{method} {case}") == outcome(*case), case
+
+
 def test_response_is_stored_with_a_ttl_also_after_its_table_was_dropped(address: str, cluster: Cluster) -> None:
     with cluster.client(timeout_s=20) as client:
         for count in (1, 2):

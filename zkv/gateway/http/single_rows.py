@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 import msgspec
 
@@ -17,7 +17,7 @@ from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.operations import VersionedValue
 from zkv.core.client.request import KeyRequest
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
-from zkv.errors import ConditionFailed, Unavailable, ValueReplaced, ZkvError
+from zkv.errors import ConditionFailed, InvalidRequest, TooLarge, Unavailable, ValueReplaced, ZkvError
 from zkv.gateway.connections.incoming_values import Incoming, discard_later, transfer_charge, upload_parts
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
@@ -25,12 +25,12 @@ from zkv.gateway.http.call import Call
 from zkv.gateway.http.conditional_headers import ANY, TAG_HEADERS, UNCONDITIONAL, Conditions, conditions_of, unmet
 from zkv.gateway.http.connection import Answer, Later
 from zkv.gateway.http.error_responses import problem, simple_problem
-from zkv.gateway.http.idempotency_keys import once_of
+from zkv.gateway.http.idempotency_keys import Once, once_of
 from zkv.gateway.http.messages import JSON, Response, to_json
 from zkv.gateway.http.request_checks import finished
 from zkv.gateway.http.router import table_name
-from zkv.gateway.http.rows import Condition, Increment, row_of
-from zkv.gateway.http.transactions import TransactionBody, run
+from zkv.gateway.http.rows import Condition, Delete, Increment, Operation, row_of
+from zkv.gateway.http.transactions import PutWithTtl, TransactionBody, run
 from zkv.limits import VALUE_BYTES_MAX
 
 T = TypeVar("T")
@@ -131,9 +131,14 @@ def put(call: Call, table: bytes, key: bytes) -> Answer:
     """Store the request's body under the key, and answer with the new version.
 
     It honours If-Match, If-None-Match and the parameters `ttl` and `w`. A large body is uploaded while it arrives.
+    With an Idempotency-Key, the response has no version, because it is stored by the commit that chooses the version.
     """
     request, query, name = call.request, call.query, table_name(table)
     ttl_s, w, conditions = a.duration_s(query.get("ttl"), "ttl"), query.get("w", "majority"), conditions_of(request)
+    if b"idempotency-key" in request.headers:
+        return _put_once(
+            call, PutWithTtl(table=name, key_base64=key, value_base64=request.body, ttl_s=ttl_s), conditions
+        )
     if request.incoming is not None:
         return _put_large(call, name, key, request.incoming, conditions)
     if conditions is UNCONDITIONAL:
@@ -146,6 +151,16 @@ def put(call: Call, table: bytes, key: bytes) -> Answer:
     if conditions.only_version is not None:
         return call.submit(over(conditions.only_version), show)
     return _write_if_met(call.open(name), name, key, conditions, over, show)
+
+
+async def _put_once(call: Call, operation: PutWithTtl, conditions: Conditions) -> Response:
+    request, advice = call.request, "leave the header out, and use If-Match"
+    if request.incoming is not None or len(request.body) > VALUE_BYTES_MAX:
+        raise TooLarge(f"with an Idempotency-Key, a value has at most {VALUE_BYTES_MAX} bytes", advice=advice)
+    if call.query.get("w", "majority") != "majority":
+        raise InvalidRequest("with an Idempotency-Key, `w` must be majority", advice=advice)
+    await _commit_if_met(call, operation, conditions, once_of(request, b"PUT " + request.body))
+    return Response(201 if conditions.none_match == ANY else 200, to_json({}))
 
 
 async def _put_large(call: Call, table: str, key: bytes, incoming: Incoming, conditions: Conditions) -> Response:
@@ -175,6 +190,8 @@ async def _put_large(call: Call, table: str, key: bytes, incoming: Incoming, con
 def delete(call: Call, table: bytes, key: bytes) -> Answer:
     """Delete the key if If-Match and If-None-Match allow it. The response is 204, or 404 if there was no entry."""
     name, conditions = table_name(table), conditions_of(call.request)
+    if b"idempotency-key" in call.request.headers:
+        return _delete_once(call, Delete(table=name, key_base64=key), conditions)
     if conditions in (UNCONDITIONAL, Conditions(ANY)) or conditions.only_version:
         return call.submit(ops.delete(key, table=name, if_version=conditions.only_version), _deleted)
 
@@ -182,6 +199,27 @@ def delete(call: Call, table: bytes, key: bytes) -> Answer:
         return ops.delete(key, table=name, if_version=version) if version else None
 
     return _write_if_met(call.open(name), name, key, conditions, over, _deleted)
+
+
+async def _delete_once(call: Call, operation: Delete, conditions: Conditions) -> Response:
+    once = once_of(call.request, b"DELETE")
+    result = await _commit_if_met(call, operation, conditions, once, or_missing=not conditions.only_version)
+    return _deleted(result["deleted"])
+
+
+async def _commit_if_met(
+    call: Call, operation: Operation, conditions: Conditions, once: Once | None, *, or_missing: bool = False
+) -> Any:
+    """Run one operation as a transaction, and return its result. Unmet conditions raise ConditionFailed.
+
+    With `or_missing`, a missing row meets all conditions.
+    """
+    table, key = operation.table, operation.name()
+    check = _OfHeaders(table=table, key_base64=key, headers=conditions, or_missing=or_missing)
+    result = await run(call, TransactionBody([] if conditions is UNCONDITIONAL else [check], [operation]), once)
+    if not result.succeeded:
+        raise unmet(await _version(call.open(table), table, key))
+    return result.results[0]
 
 
 async def _write_if_met(
@@ -238,10 +276,11 @@ class _OfHeaders(Condition, kw_only=True):
     """Lets If-Match and If-None-Match act as a condition of a transaction."""
 
     headers: Conditions
+    or_missing: bool = False
 
     def holds(self, version: int, value: StoredValue | None) -> bool:
         del value
-        return self.headers.hold(version)
+        return self.headers.hold(version) or (self.or_missing and not version)
 
 
 async def _version(client: AsyncClient, table: str, key: bytes) -> int:

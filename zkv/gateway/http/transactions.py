@@ -37,6 +37,12 @@ class TransactionBody(msgspec.Struct, forbid_unknown_fields=True):
     otherwise: list[rows.Operation] = msgspec.field(name="else", default_factory=list)
 
 
+class PutWithTtl(rows.Put):
+    """The PUT of one row, as an operation. No body of a request is decoded to it."""
+
+    ttl_s: float | None = None
+
+
 def open_tables(call: Call, *lists: Sequence[rows.Operation | rows.Condition]) -> AsyncClient:
     """Open the tables of these operations and conditions, for reading or writing, and return their client.
 
@@ -140,7 +146,8 @@ async def _execute(txn: AsyncTransaction, operation: rows.Operation) -> rows.Row
     table, key = operation.table, operation.name()
     match operation:
         case rows.Put():
-            txn.put(key, operation.content(), table=table)
+            ttl_s = operation.ttl_s if isinstance(operation, PutWithTtl) else None
+            txn.put(key, operation.content(), table=table, ttl_s=ttl_s)
             return {"stored": True}
         case rows.Get():
             return rows.row_of(key, await txn.get(key, table=table))

@@ -128,14 +128,18 @@ def test_metric_survives_its_coordinator(tmp_path: Path) -> None:
         wait_until(lambda: exported() == times, "the metric is exported")
 
 
-def test_reader_gets_its_backup_and_a_note(tmp_path: Path) -> None:
+def test_reader_gets_its_backup_only_without_users(tmp_path: Path) -> None:
     with Cluster(nodes=1, secure=True) as cluster:
         for words in (["role", "grant", "readers", "read", "*"], ["user", "add", "ann", "--role", "readers"]):
             assert as_administrator(cluster, *words).returncode == 0
-        ended = subprocess.run([*ZKV, "backup", tmp_path, "--address", target(cluster)], capture_output=True, text=True)
+        job = [*ZKV, "backup", tmp_path, "--address", target(cluster)]
+        for words in (job, [*ZKV, "backups", "follow", tmp_path, "--address", target(cluster)]):
+            ended = subprocess.run(words, capture_output=True, text=True, timeout=60)
+            assert (ended.returncode != 0, "--no-users" in ended.stderr) == (True, True), ended
+        assert not any(tmp_path.iterdir())
+        ended = subprocess.run([*job, "--no-users"], capture_output=True, text=True)
         assert ended.returncode == 0
         assert "metric of the last backup is not updated: that needs the right admin" in ended.stderr
-        assert "users and roles are not saved" in ended.stderr
         assert "metric" not in as_administrator(cluster, "backup", str(tmp_path)).stderr
 
 
@@ -159,12 +163,12 @@ def test_continuous_backup_needs_the_right_to_read_each_table(tmp_path: Path) ->
         client.create_table("secrets", shards=1)
         for words in (["role", "grant", "readers", "read", "default"], ["user", "add", "ann", "--role", "readers"]):
             assert as_administrator(cluster, *words).returncode == 0
-        follow = [*ZKV, "backups", "follow", str(tmp_path), "--address", target(cluster)]
+        follow = [*ZKV, "backups", "follow", str(tmp_path), "--no-users", "--address", target(cluster)]
         ended = subprocess.run(follow, capture_output=True, text=True, timeout=60, check=False)
         assert (ended.returncode != 0, "no right to read table secrets" in ended.stderr) == (True, True), ended
         assert not any(tmp_path.iterdir())
         assert as_administrator(cluster, "role", "grant", "readers", "read", "*").returncode == 0
-        with Follower(cluster, str(tmp_path), "--address", target(cluster)) as follower:
+        with Follower(cluster, str(tmp_path), "--no-users", "--address", target(cluster)) as follower:
             follower.next_point()
             client.put("key", "value", table="secrets")
             point = follower.point_after_now()

@@ -12,19 +12,21 @@ from zkv.core.client.users import requests
 from zkv.errors import AccessDeniedError, InvalidRequest, ZkvError
 
 _ADVICE: Final = "--no-users leaves out users and roles"
+_ADVICE_IF_DENIED: Final = f"use --keys admin.keys; {_ADVICE}"
 
 
-def archived_access(client: zkv.Client) -> ArchivedAccess | None:
-    """Return the users and roles to save, or None if this client may not read them with their password verifiers."""
+def archived_access(client: zkv.Client) -> ArchivedAccess:
+    """Return the users and roles to save. Raises AccessDeniedError if this client may not read their verifiers."""
     try:
         policy = client.access_rules().policy
-    except AccessDeniedError:
-        return None
+    except AccessDeniedError as error:
+        raise AccessDeniedError(f"users and roles cannot be saved: {error.what}", advice=_ADVICE_IF_DENIED) from error
     except ZkvError as error:
         error.advice = _ADVICE
         raise
     if policy.users and not policy.secret:
-        return None
+        what = "users and roles cannot be saved: only a client with admin.keys can read their password verifiers"
+        raise AccessDeniedError(what, advice=_ADVICE_IF_DENIED)
     names = {role.name for role in policy.roles}  # a user keeps the name of a removed role
     users = [changed_user(user, roles=tuple(filter(names.__contains__, user.roles))) for user in policy.users]
     return ArchivedAccess(tuple(users), policy.roles)

@@ -243,14 +243,11 @@ class Follower:
 
     def _read_settings(self, header: Header) -> bool:
         try:
-            access = archived_access(self._client) if self._settings.users else ArchivedAccess()
+            self._access = archived_access(self._client) if self._settings.users else ArchivedAccess()
         except ZkvError as error:
             if self._access is None or not is_temporary(error):
                 raise
             return False
-        if access is None:
-            self._note_once("zkv: users and roles are not saved: only a client with admin.keys can read them")
-        self._access = access or ArchivedAccess()
         quotas = archived_quotas(self._client, {table.name for table in header.tables})
         self._quotas = self._quotas if quotas is None else quotas
         if quotas is not None:

@@ -81,7 +81,7 @@ def backup(
         _check_options(name, policy, chosen, adopt=adopt)
         created_s, label = int(time.time()), None
         client = job.enter_context(o.connected(address, timeout))
-        access = saved_access(client) if (not chosen if users is None else users) else ArchivedAccess()
+        access = archived_access(client) if (not chosen if users is None else users) else ArchivedAccess()
         if location is not None and not name:
             cluster = cluster_name(client.shard_map().cluster)
             created_s = duties.reserve_name(location, cluster, chosen)
@@ -146,14 +146,6 @@ def _note_missing_spares(snapshot: Snapshot) -> None:
     pins = [pin for _, pins in view.tables.values() for pin in pins if pin.info.shard not in view.with_spares]
     if nodes := sorted({pin.node for pin in pins if len(pin.info.membership.voters) > 1}):
         note(f"zkv: a restart of {' or '.join(nodes)} would end this backup: followers lag, or run an older release")
-
-
-def saved_access(client: zkv.Client) -> ArchivedAccess:
-    """Read the users and roles to save. If this client may not read them, print a note; the result is empty."""
-    access = archived_access(client)
-    if access is None:
-        note("zkv: users and roles are not saved: only a client with admin.keys can read them")
-    return access or ArchivedAccess()
 
 
 def header_of(

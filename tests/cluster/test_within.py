@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from pymongo import UpdateOne
 
 import zkv
 from zkv.testing import run_jobs
@@ -40,6 +41,8 @@ ARGUMENTS: dict[str, tuple] = {
     "TypedCollection.insert_one": (Visit(2),),
     "TypedCollection.insert_many": ([Visit(2)],),
     "TypedCollection.replace_one": (ONE, Visit(1, 2)),
+    "bulk_write": ([UpdateOne(ONE, CHANGE)],),
+    "search": ("old",),
     "aggregate": ([{"$out": "copy"}],),
     "drop_collection": ("visits",),
     "transact": (lambda database: database.visits.insert_one({}),),

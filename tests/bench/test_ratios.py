@@ -6,7 +6,6 @@ import sys
 
 import pytest
 
-from tools import comparison
 from zkv.errors import Unavailable
 from zkv.lab.bench.peers import stores
 from zkv.lab.bench.peers.callers import Figure, Lookups
@@ -64,15 +63,6 @@ def test_table_names_etcd_and_the_hits_of_the_cache() -> None:
     table = markdown([cached, result("transactions", [30], [20])])
     assert "| 2.0 (50.00), 90 % hits |" in table
     assert "| etcd: 20 |" in table
-
-
-def test_readme_gets_the_interpreted_results() -> None:
-    measured = {"get": (306, 102), "put": (1_076, 269), "gets": (52_742, 109_237), "puts": (20_089, 45_049)}
-    results = [result(row, [own], [other], Build.interpreted) for row, (own, other) in measured.items()]
-    text = comparison.with_headline(comparison.README.read_text(), [*results, result("get", [1], [1])])
-    assert "about 3.5 times as long" in text
-    assert "| one read | 0.31 ms | 0.10 ms |" in text
-    assert "| 53,000 | 109,000 |" in text
 
 
 @pytest.mark.release

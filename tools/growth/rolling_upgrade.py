@@ -2,8 +2,9 @@
 
 Three coordinators, three nodes and two gateways of that release get 2 GB, half of it with long TTLs. Then each process
 restarts with this release. Meanwhile a Python client and a MongoDB driver write, rows with short TTLs expire, and an
-app of each release places orders. Workers of both releases serve that app and a plain queue. No write may be refused.
-At the end, each row, TTL, order and job is checked.
+app of each release places orders, with receipts in tenants and under a text index. Workers of both releases serve that
+app and a plain queue, until the upgrade is finished. No write may be refused. At the end, each row, TTL, order, receipt
+and job is checked.
 """
 
 import argparse
@@ -12,6 +13,7 @@ import random
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -135,9 +137,20 @@ class Orders:
     def __init__(self, programs: list[subprocess.Popen[str]]) -> None:
         self.placed = 0
         self._programs = programs
+        self._pairs = len(programs) ** 2
+        self._placing = threading.Lock()
+
+    def leave_out(self, program: subprocess.Popen[str]) -> None:
+        """Give this program no further order."""
+        with self._placing:
+            self._programs.remove(program)
 
     def place(self) -> None:
         """Place the next order. Raises AssertionError if it is refused, or if the count is stale."""
+        with self._placing:
+            self._place()
+
+    def _place(self) -> None:
         turn = self.placed // 2  # idle workers take turns too, so with single orders each would serve one program
         program = self._programs[turn % len(self._programs)]
         assert program.stdin
@@ -154,14 +167,31 @@ class Orders:
             orders = upgrade_app.orders
             wait_until(lambda: not orders.count_documents({"confirmed_by": []}), "all orders end", within_s=_WAIT_S)
             stored = list(orders.find(sort=[("number", 1)]))
+            tenants = list(upgrade_app.app.tenants)
+            wrong_tenants = [tenant for tenant in tenants if not self._has_its_receipts(tenant)]
         wrong = sum(len(order.confirmed_by) != 1 for order in stored)
         pairs = Counter(f"{order.placed_by} and {order.confirmed_by[0]}" for order in stored)
-        has_all_pairs = len(pairs) == len(self._programs) ** 2
+        has_all_pairs = len(pairs) == self._pairs
         return {
             f"orders: {len(stored):,} of {self.placed:,}": [one.number for one in stored] == list(range(self.placed)),
             f"orders not confirmed once: {wrong}": not wrong,
             f"orders by the releases of app and worker: {dict(pairs)}": has_all_pairs,
+            f"tenants: {len(tenants)}": set(tenants) == set(map(upgrade_app.tenant_of, range(self.placed))),
+            f"tenants with a wrong receipt or search: {wrong_tenants or 0}": not wrong_tenants,
         }
+
+    def _has_its_receipts(self, tenant: str) -> bool:
+        """Whether the tenant has just its own receipts, each sent once, and finds each by its last text only."""
+        receipts = upgrade_app.receipts
+        numbers = [number for number in range(self.placed) if upgrade_app.tenant_of(number) == tenant]
+        with upgrade_app.app.tenant(tenant):
+            wait_until(lambda: not receipts.count_documents({"sent": 0}), "all receipts are sent", within_s=_WAIT_S)
+            return (
+                sorted((one.number, one.sent) for one in receipts.find()) == [(number, 1) for number in numbers]
+                and receipts.search("sent").count() == len(numbers)
+                and not receipts.count_documents({"$text": {"$search": "waiting"}})
+                and all([one.number for one in receipts.find({"$text": {"$search": f"n{n}x"}})] == [n] for n in numbers)
+            )
 
 
 def start_in(directory: Path, *command: str, pipe: int | None = None) -> subprocess.Popen[str]:
@@ -197,7 +227,7 @@ def upgrade_all(cluster: ReleasedCluster, bulk: Batches, missed_mb: int, wait_fo
         run_command("health", "--wait", str(_WAIT_S))
         wait_for_loads()
         print(f"{name} is upgraded after {time.monotonic() - began_s:.0f} s", flush=True)
-    run_command("upgrade", "finish")
+    run_command("migrate", upgrade_app.__name__)
     wait_for_loads()
 
 
@@ -211,12 +241,12 @@ def measure(stack: ExitStack, cluster: ReleasedCluster, mb: int, missed_mb: int)
     notes = stack.enter_context(pymongo.MongoClient[dict[str, object]](url)).upgrade.notes
     bulk.write(mb, _WAIT_S)
     run_command("health", "--wait", str(_WAIT_S))
-    programs = []
-    for release in (cluster.code, ROOT):
-        stack.enter_context(worker(release, "tools.growth.upgrade_job:count", "--queue", "upgrade"))
-        stack.enter_context(worker(release, upgrade_app.__name__))
+    programs, of_last_release = [], stack.enter_context(ExitStack())
+    for release, running in ((cluster.code, of_last_release), (ROOT, stack)):
+        running.enter_context(worker(release, "tools.growth.upgrade_job:count", "--queue", "upgrade"))
+        running.enter_context(worker(release, upgrade_app.__name__))
         program = start_in(release, sys.executable, "-m", upgrade_app.__name__, pipe=subprocess.PIPE)
-        programs.append(stack.enter_context(program))
+        programs.append(running.enter_context(program))
     inserts, orders = Load(lambda: notes.insert_one({})), Orders(programs)
     loads = [inserts, Load(small.write), Load(expiring.write, 0.1), Load(jobs.put, 0.1), Load(orders.place, 0.1)]
 
@@ -227,6 +257,12 @@ def measure(stack: ExitStack, cluster: ReleasedCluster, mb: int, missed_mb: int)
 
     try:
         upgrade_all(cluster, bulk, missed_mb, wait_for_loads)
+        orders.leave_out(programs[0])
+        of_last_release.close()
+        for command in (("upgrade", "finish"), ("migrate", upgrade_app.__name__)):
+            run_command(*command)
+            for load in loads:
+                load.wait_for_progress()
     finally:
         for load in loads:
             load.stop()

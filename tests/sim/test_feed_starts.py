@@ -8,7 +8,9 @@ from itertools import pairwise
 import pytest
 
 from tests.sim.calm_cluster import CalmCluster
+from zkv.client.iterators import AsyncChangeIterator
 from zkv.core.client.changefeeds.changefeed import Changefeed
+from zkv.errors import Timeout, Unavailable
 
 pytestmark = pytest.mark.slow
 KEYS = 4
@@ -63,3 +65,51 @@ async def check_starts(calm: CalmCluster, delays_ms: range) -> float:
 def test_feed_divides_no_transaction(calm: CalmCluster, distance_ms: int, delays_ms: range, longest_s: float) -> None:
     calm.cluster.network.slow("loads", "node2", distance_ms * 1_000)
     assert calm.complete(check_starts(calm, delays_ms)) < longest_s
+
+
+async def write_transaction(calm: CalmCluster, name: bytes, delay_ms: int = 0) -> None:
+    if delay_ms:
+        await asyncio.sleep(delay_ms / 1_000)
+    async with calm.client.transaction() as txn:
+        for number in range(12):
+            txn.put(b"%b %d" % (name, number), name)
+
+
+@pytest.mark.parametrize("iterates_first", [False, True])
+def test_feed_without_begin_divides_no_transaction_and_has_the_later_ones_of_its_client(
+    calm: CalmCluster, iterates_first: bool
+) -> None:
+    async def values(feed: AsyncChangeIterator) -> Counter[bytes | None]:
+        return Counter([change.value async for change in feed])
+
+    async def watch(delay_ms: int) -> Counter[bytes | None]:
+        earlier = asyncio.create_task(write_transaction(calm, b"earlier", 10))
+        await asyncio.sleep(delay_ms / 1_000)
+        reading = values(calm.client.watch(timeout_s=0.3))
+        task = asyncio.create_task(reading) if iterates_first else None
+        await asyncio.sleep(0)
+        await asyncio.gather(earlier, write_transaction(calm, b"later"))
+        return await (task or reading)
+
+    calm.cluster.network.slow("loads", "node2", 4_000)
+    for delay_ms in range(10, 30, 2):
+        seen = calm.complete(watch(delay_ms))
+        assert (seen[b"earlier"], seen[b"later"]) in ((0, 12), (12, 12))
+
+
+def test_start_that_has_failed_is_reported_and_not_repeated_after_later_writes(calm: CalmCluster) -> None:
+    async def watch() -> AsyncChangeIterator:
+        return calm.client.watch(timeout_s=0.3)
+
+    cut = {calm.shards_of("default")[0].shard}
+    calm.separate_replicas(cut)
+    feed = calm.complete(watch())
+    calm.pass_s(6)
+    cut.clear()
+    calm.pass_s(3)
+    calm.complete(write_transaction(calm, b"missed"))
+    with pytest.raises((Timeout, Unavailable)):
+        calm.complete(feed.begin())
+    calm.complete(feed.begin())
+    calm.complete(write_transaction(calm, b"later"))
+    assert calm.complete(feed.__anext__()).value == b"later"

@@ -19,6 +19,7 @@ from zkv.errors import ZkvError
 from zkv.net import machine
 
 T = TypeVar("T")
+FeedStart = tuple[Awaitable[ChangeBatch], Callable[[], None]]  # the second is the result of `HeldCalls.hold`
 _REQUEST_S: Final = 60.0  # without a time limit of the caller, the request for changes is repeated
 
 
@@ -87,11 +88,12 @@ class _Feed(Generic[Pending]):
     """
 
     def __init__(self, feed: Changefeed, timeout_s: Duration | None, fetch: Fetch[ChangeBatch, Pending]) -> None:
+        feed.is_awaited = True
         self._feed = feed
         self._process = guards.current_process()
         self._timeout_s = timeout_s
         self._fetch = fetch
-        self._pending: Pending | None = self._request_start()
+        self._pending: Pending | None = None
         self._changes: deque[Change] = deque()
         self._last: Change | None = None
         self._after = ""  # the cursor after all changes that have arrived
@@ -125,8 +127,8 @@ class ChangeIterator(_Feed[Prefetch[ChangeBatch]]):
     def __init__(
         self, feed: Changefeed, timeout_s: Duration | None, fetch: Fetch[ChangeBatch, Prefetch[ChangeBatch]]
     ) -> None:
-        feed.is_awaited = True
         super().__init__(feed, timeout_s, fetch)
+        self._pending = self._request_start()
         self._receive()
 
     def __iter__(self) -> Iterator[Change]:
@@ -152,14 +154,23 @@ class AsyncChangeIterator(_Feed[Awaitable[ChangeBatch]]):
     """A ChangeIterator for asyncio. `await feed.begin()` returns when the feed has begun."""
 
     def __init__(
-        self, feed: Changefeed, timeout_s: Duration | None, fetch: Fetch[ChangeBatch, Awaitable[ChangeBatch]]
+        self,
+        feed: Changefeed,
+        timeout_s: Duration | None,
+        fetch: Fetch[ChangeBatch, Awaitable[ChangeBatch]],
+        start: Callable[[Changefeed], FeedStart] | None = None,
     ) -> None:
         super().__init__(feed, timeout_s, fetch)
         self._has_begun = False
+        self._stop_holding: Callable[[], None] = lambda: None
+        if start is None or feed.is_resumed:
+            self._pending = self._request_start()
+        else:  # no prefetch: a silent repetition would begin after the calls that were held for this start
+            self._pending, self._stop_holding = start(feed)
 
     async def begin(self) -> None:
         """Return when the feed has begun: it returns every later change. The first iteration does this, too."""
-        self._feed.is_awaited = True  # the start is sent once the caller of `watch` yields to the event loop
+        self._stop_holding()
         await self._begin()
 
     async def _begin(self) -> None:

@@ -5,6 +5,7 @@ import json
 from base64 import b64encode
 from http.client import HTTPResponse
 from io import BytesIO
+from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from tests.gateway.dashboard.large_cluster import shard_map
@@ -31,6 +32,8 @@ MAP = shard_map([b"m"])
 
 
 class _Io:
+    held = SimpleNamespace(hold=lambda table, start: lambda: None)
+
     def check_caller(self) -> None:
         """There is one thread."""
 

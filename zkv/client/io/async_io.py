@@ -17,6 +17,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from zkv.client import guards
+from zkv.client.io.held_calls import HeldCalls
 from zkv.client.io.read_cache import ClientCache
 from zkv.client.io.socket_loop import SocketLoop
 from zkv.core.client.loop_shortcuts import CALLS_MAX, WITH_OTHERS, Submitted
@@ -54,6 +55,7 @@ class AsyncIo:
         self.seen = sockets.router.seen
         self.shard_starts = sockets.router.shard_starts
         self._loop = asyncio.get_running_loop()
+        self.held = HeldCalls(self._loop, self._start, now_ms)
         self._process = guards.current_process()
         self._inbox: deque[Submitted] = deque()
         self._sending: asyncio.Handle | None = None  # the scheduled call of `_send` or `_send_reads`
@@ -94,7 +96,7 @@ class AsyncIo:
         """Submit a request and return its future. Raises InvalidRequest as `check_caller` does."""
         self.check_caller()
         future: asyncio.Future[T] = asyncio.Future(loop=self._loop)  # faster than `create_future`
-        self._start(request, future, deadline_ms, now, 1)  # a task can have further requests in this iteration
+        self.held.submit(request, future, deadline_ms, now, 1)  # a task can have further requests in this iteration
         return future
 
     def call(self, request: KeyRequest[Any], timeout_ms: int, done: Done) -> None:
@@ -162,6 +164,7 @@ class AsyncIo:
                 timer.cancel()
         if not self._loop.is_closed():
             self._loop.remove_reader(self._sockets.poller.fileno())
+            self.held.close()
             self._shortcuts.hand_over(now_ms())
             self._submit_inbox()
             for token, outcome in self._sockets.router.abandon():
@@ -290,7 +293,7 @@ class AsyncIo:
         finally:
             self._is_working = False
             self._set_timer(now)
-        if self._is_unreferenced and not self._inbox and not sockets.router.unfinished:
+        if self._is_unreferenced and not self._inbox and not self.held.queue and not sockets.router.unfinished:
             self.close()
 
     def _submit_inbox(self) -> None:

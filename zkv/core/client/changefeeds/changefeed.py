@@ -173,7 +173,7 @@ class Changefeed:
     `ranges` covers all partition keys in order, without gaps. The position of a range passes a change only when
     `take_batch` hands that change to the caller.
 
-    `is_awaited` says that the caller waits for the start before it writes. Only then may the start wait for
+    `is_awaited` says that the caller sends no write before the start has ended. Only then may the start wait for
     transactions: otherwise the feed could begin after such a write, and miss it. `rounds` is set during such a start.
     """
 

@@ -7,6 +7,7 @@ from typing import Any, cast
 
 from zkv.client.aio import AsyncClient
 from zkv.client.io.async_io import AsyncIo, Done, set_outcome
+from zkv.client.io.held_calls import HeldCalls
 from zkv.client.io.read_cache import ClientCache
 from zkv.core.client.loop_shortcuts import CALLS_MAX
 from zkv.core.client.request import KeyRequest, Request
@@ -79,6 +80,7 @@ class _Io:
         self.map_cache = process.router.map_cache
         self.seen = process.router.seen
         self.shard_starts = process.router.shard_starts
+        self.held = HeldCalls(cast(asyncio.AbstractEventLoop, loop), self._ask, process.clock.now_ms)
 
     def check_caller(self) -> None:
         """Accept any caller, because a simulation has no other thread or process."""
@@ -89,8 +91,14 @@ class _Io:
 
     def ask(self, request: Request[Any], deadline_ms: int, now_ms: int) -> "asyncio.Future[Any]":
         future = self._loop.create_future()
-        self._start(request, deadline_ms - now_ms, partial(set_outcome, future), 1)
+        own_ms = self._process.clock.now_ms()
+        self.held.submit(request, future, own_ms + deadline_ms - now_ms, own_ms, 1)
         return future
+
+    def _ask(
+        self, request: Request[Any], future: "asyncio.Future[Any]", deadline_ms: int, now_ms: int, open_max: int
+    ) -> None:
+        self._start(request, deadline_ms - now_ms, partial(set_outcome, future), open_max)
 
     def call(self, request: KeyRequest[Any], timeout_ms: int, done: Done) -> None:
         self._start(request, timeout_ms, partial(self._call_back, done), CALLS_MAX)

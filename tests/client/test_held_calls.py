@@ -1,0 +1,48 @@
+"""The calls that an asyncio client holds back for the start of a changefeed."""
+
+import asyncio
+import socket
+from collections.abc import Iterator
+
+import pytest
+
+import zkv
+
+
+@pytest.fixture
+def address() -> Iterator[str]:
+    """An address at which nothing answers."""
+    with socket.socket() as silent:
+        silent.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{silent.getsockname()[1]}"
+
+
+async def is_held(client: zkv.AsyncClient, table: str) -> bool:
+    with pytest.raises((zkv.Timeout, zkv.Unavailable)) as caught:
+        await client.put("k", "v", table=table, timeout_s=0.01)
+    assert caught.value.effect == "none"
+    return "changefeed" in caught.value.what
+
+
+def test_call_waits_within_its_own_timeout_and_only_for_a_feed_of_its_table_without_begin(address: str) -> None:
+    async def main() -> None:
+        async with zkv.AsyncClient(address, timeout_s=60) as client:
+            beginning = asyncio.create_task(client.watch(table="begun").begin())
+            await asyncio.sleep(0)
+            client.watch(table="watched")
+            assert [await is_held(client, table) for table in ("begun", "watched", "other")] == [False, True, False]
+            beginning.cancel()
+
+    asyncio.run(main())
+
+
+def test_close_ends_a_held_call(address: str) -> None:
+    async def main() -> None:
+        async with zkv.AsyncClient(address, timeout_s=60) as client:
+            client.watch()
+            writing = asyncio.create_task(client.put("k", "v"))
+            await asyncio.sleep(0)
+        with pytest.raises(zkv.Unavailable, match="before the call was sent"):
+            await writing
+
+    asyncio.run(main())

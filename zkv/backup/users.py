@@ -9,6 +9,7 @@ from zkv.core.access.changes import changed_user, find_user, grants_of
 from zkv.core.access.rules import NO_LIMIT, AccessPolicy
 from zkv.core.client.request import AdminRequest
 from zkv.core.client.users import requests
+from zkv.core.protocol.access_messages import AddPassword
 from zkv.errors import AccessDeniedError, InvalidRequest, ZkvError
 
 _ADVICE: Final = "--no-users leaves out users and roles"
@@ -53,13 +54,29 @@ def restore_access(client: zkv.Client, access: ArchivedAccess, *, replace: bool)
         present = client.access_rules().policy
         differing = [] if replace else list(_differing(present, access))
         for change in () if differing else _changes(present, access):
-            client.ask(change).result()
+            _send(client, change, access)
     except ZkvError as error:
         error.advice = _ADVICE
         raise
     if differing:
         what = f"the cluster has other users or roles with names of the backup: {', '.join(differing)}"
         raise InvalidRequest(what, advice=f"--replace overwrites them, {_ADVICE}")
+
+
+def _send(client: zkv.Client, change: AdminRequest[None], access: ArchivedAccess) -> None:
+    """Send one change. A second password that was retired after the backup is accepted once it has been set alone.
+
+    That is not the usual way, because it ends a login with the first password, which may be that of `client`.
+    """
+    try:
+        client.ask(change).result()
+    except InvalidRequest:
+        added = change.command
+        if not isinstance(added, AddPassword):
+            raise
+        for verifier in next(user.verifiers[::-1] for user in access.users if user.name == added.name):
+            client.ask(requests.change_user(added.name, verifier)).result()
+        client.ask(AdminRequest(added)).result()
 
 
 def _differing(present: AccessPolicy, access: ArchivedAccess) -> Iterator[str]:

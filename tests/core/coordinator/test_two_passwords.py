@@ -1,6 +1,9 @@
 """Two passwords during a change: logins and tokens of both, and their end."""
 
 import asyncio
+from concurrent.futures import Future
+from itertools import count
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -8,11 +11,14 @@ import pytest
 
 from tests.core.coordinator.fake_cluster import FakeCluster
 from tests.core.coordinator.users import change, cluster
+from zkv.backup.format import ArchivedAccess
+from zkv.backup.users import restore_access
 from zkv.core.access.changes import without_secrets
 from zkv.core.access.logins import Logins
 from zkv.core.access.rules import AccessRules
 from zkv.core.access.scram import ClientLogin, LoginRefused, make_verifier
 from zkv.core.client.users import requests
+from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import (
@@ -20,6 +26,8 @@ from zkv.core.protocol.access_messages import (
     PutUser,
     RetirePassword,
 )
+from zkv.core.protocol.features import RETIRED_PASSWORDS
+from zkv.errors import InvalidRequest
 from zkv.gateway.access import logins as gateway
 
 __all__ = ["cluster"]
@@ -117,3 +125,41 @@ def test_copy_without_secrets_suffices_to_add_a_password_and_a_backup_restores_b
     commands = [msgspec.structs.replace(one.command, id=number) for number, one in restoring]
     change(cluster, PutUser(3, "ann", THIRD, None, False), *commands)
     assert rules_of(cluster).verifiers("ann") == (OLD, NEW)
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_retired_password_is_refused_so_its_tokens_stay_invalid(cluster: FakeCluster, is_new: bool) -> None:
+    retired = NEW if is_new else OLD
+    change(cluster, ANN, ADD)
+    token = rules_of(cluster).token("ann", retired)
+    change(cluster, RetirePassword(3, "ann", is_new), AddPassword(4, "ann", THIRD), RetirePassword(5, "ann", False))
+    cluster.state.replace_with(CoordinatorState.load(cluster.rows))
+    (reply,) = change(cluster, AddPassword(6, "ann", retired))
+    assert rules_of(cluster).user_of(token) == ""
+    assert isinstance(reply, m.AdminError)
+    assert "has retired this password" in reply.what
+
+
+def test_backup_restores_a_second_password_that_was_retired_since(cluster: FakeCluster) -> None:
+    change(cluster, ANN, ADD)
+    (saved,) = cluster.state.access.users
+    change(cluster, RetirePassword(3, "ann", True))
+    numbers = count(4)
+
+    def ask(request: Any) -> Future[None]:
+        (reply,), result = change(cluster, msgspec.structs.replace(request.command, id=next(numbers))), Future[None]()
+        if isinstance(reply, m.AdminError):
+            raise InvalidRequest(reply.what)
+        result.set_result(None)
+        return result
+
+    client: Any = SimpleNamespace(ask=ask, access_rules=lambda: rules_of(cluster))
+    restore_access(client, ArchivedAccess((saved,), ()), replace=True)
+    assert rules_of(cluster).verifiers("ann") == (OLD, NEW)
+
+
+def test_retired_passwords_are_not_recorded_beside_an_older_release(cluster: FakeCluster) -> None:
+    cluster.state.protocol = RETIRED_PASSWORDS.since - 1
+    changeset = Changeset(cluster.state)
+    changeset.put_retired(b"digest", True)
+    assert changeset.command() is None

@@ -47,7 +47,7 @@ from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler
 from zkv.core.coordinator.schedulers.splits import SplitScheduler
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
-from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, encode
+from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, encode_command
 from zkv.core.coordinator.status import Figure, coordinator_stats, shard_stats
 from zkv.core.message import Message
 from zkv.core.placement.sliced_work import Steps
@@ -308,7 +308,7 @@ class PlacementDriver:
         now_ms = self.liveness.now_ms
         self._active_until_ms = now_ms + _ACTIVE_MS
         self._proposed = self._next_command() if self.state.map.version else self.search.first_command(now_ms)
-        return [encode(self._proposed)] if self._proposed is not None else []
+        return [encode_command(self._proposed)] if self._proposed is not None else []
 
     def applied(self, command: MapCommand, took_effect: bool) -> None:
         """Publish a command that was applied to `state`, and queue the replies and node commands that it allows.

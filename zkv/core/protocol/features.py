@@ -68,6 +68,9 @@ SCANNED_TTLS: Final = Feature(10, "the TTLs of rows in the page of a scan")
 # Delete the question in `index_builds.text_forms`.
 RANKED_TEXT: Final = Feature(10, "ranked text indexes")
 
+# Coordinators before it cannot decode `MapCommand.retired`. Replace `encode_command` by `encode`.
+RETIRED_PASSWORDS: Final = Feature(10, "the record of retired passwords")
+
 
 def older_node(feature: Feature) -> str:
     """Return why a request is not served while the cluster has a process with a protocol before `feature.since`."""

@@ -1,6 +1,7 @@
 """Requests to change users, roles and grants."""
 
 from collections.abc import Callable
+from hashlib import sha256
 from typing import Final
 
 import msgspec
@@ -16,6 +17,7 @@ from zkv.core.access.changes import (
     remove_user,
 )
 from zkv.core.access.rules import AccessPolicy, AnyUser, Grant, Rate, TwoPasswords, User
+from zkv.core.access.scram import Verifier
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
@@ -35,6 +37,7 @@ from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 WAIT_MS: Final = 10_000  # then the reply is Timeout
 PUBLISH_MS: Final = 1_000
 _SECRET_BYTES: Final = 32
+_OTHER: Final = "choose another one, or set it by `zkv user passwd` without --keep-old"
 NO_KEYS: Final = (
     "this cluster accepts clients without keys, so it cannot tell clients from nodes: first move it to keys "
     "(docs/operate/security.md#secure-a-running-cluster)"
@@ -63,17 +66,18 @@ class UserRequests(PendingRequests[PolicyChange]):
         """
         for pending in self._pending.values():
             policy = changeset.access
-            if self._reject_reason(policy, pending.request):
+            if self._reject_reason(policy, pending.request, changeset.is_retired):
                 continue
             changed = changed_policy(policy, pending.request)
             if changed != policy and not excess(changed):
                 secret = policy.secret or self._rng.randrange(0, 256**_SECRET_BYTES).to_bytes(_SECRET_BYTES, "big")
                 had_users = policy.had_users or bool(changed.users)
                 changeset.put_access(msgspec.structs.replace(changed, secret=secret, had_users=had_users))
+                _record_retired(changeset, policy, pending.request)
 
     def _result(self, pending: PendingRequest[PolicyChange], now_ms: int) -> AdminReply | None:
         request, policy, waited_ms = pending.request, self._state.access, now_ms - pending.since_ms
-        reason = self._reject_reason(policy, request)
+        reason = self._reject_reason(policy, request, self._state.retired.__contains__)
         if not reason:
             changed = changed_policy(policy, request)
             if changed == policy:
@@ -86,10 +90,12 @@ class UserRequests(PendingRequests[PolicyChange]):
             return AdminError(request.id, "Timeout", "the change is not committed yet", EFFECT_UNKNOWN)
         return None
 
-    def _reject_reason(self, policy: AccessPolicy, request: PolicyChange) -> str:
+    def _reject_reason(self, policy: AccessPolicy, request: PolicyChange, is_retired: Callable[[bytes], bool]) -> str:
         """Why the request is impossible, or ""."""
         if not self.has_keys:
             return NO_KEYS
+        if isinstance(request, AddPassword) and is_retired(_digest(request.name, request.verifier)):
+            return f"user {request.name} has retired this password, and its old tokens would be valid again: {_OTHER}"
         if isinstance(request, AddPassword | RetirePassword):
             return _password_reject_reason(find_user(policy, request.name), request)
         if isinstance(request, LimitUser):
@@ -105,6 +111,19 @@ class UserRequests(PendingRequests[PolicyChange]):
         if missing:
             return f"there is no role {missing[0]}: create it with `zkv role grant {missing[0]} read TABLE`"
         return ""
+
+
+def _digest(user: str, verifier: Verifier) -> bytes:
+    """Identify all that a token depends on. A second password keeps the salt, so a retired one would repeat it."""
+    return sha256(user.encode() + b"\0" + verifier.stored_key).digest()[:16]
+
+
+def _record_retired(changeset: Changeset, before: AccessPolicy, request: PolicyChange) -> None:
+    """Record the password that this applied request has retired, or that it has restored from a backup."""
+    if isinstance(request, RetirePassword) and (user := find_user(before, request.name)):
+        changeset.put_retired(_digest(user.name, user.verifiers[-1 if request.is_new else 0]), True)
+    elif isinstance(request, PutUser) and request.verifier:
+        changeset.put_retired(_digest(request.name, request.verifier), False)
 
 
 def _with_limit(user: AnyUser, request: LimitUser) -> AnyUser:

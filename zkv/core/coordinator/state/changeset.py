@@ -20,6 +20,7 @@ from zkv.core.coordinator.state.state import (
 from zkv.core.coordinator.state.stored_settings import command_fields
 from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
+from zkv.core.protocol.features import RETIRED_PASSWORDS
 from zkv.core.protocol.quotas import Quota, Quotas
 from zkv.core.protocol.settings import ELECTION_MS, LONGEST_ELECTION_MS, MAP_ROW, SPLIT_BYTES, Setting
 from zkv.core.raft.messages import Member
@@ -65,6 +66,7 @@ class Changeset:
         self._leader_zones: dict[str, str] | None = None
         self._backups: BackupTimes | None = None
         self._access: AccessPolicy | None = None
+        self._retired: dict[bytes, bool] = {}
         self._version_floor: int | None = None
         self._protocol = state.protocol
         self._closed_tables = state.closed_tables
@@ -271,6 +273,16 @@ class Changeset:
         if policy != self.access:
             self._access = msgspec.structs.replace(policy, version=self._state.map.version + 1)
 
+    def is_retired(self, digest: bytes) -> bool:
+        """Whether the password with this digest is retired, with pending changes."""
+        return self._retired.get(digest, digest in self._state.retired)
+
+    def put_retired(self, digest: bytes, is_retired: bool) -> None:
+        """Record whether a password is retired, if all coordinators can read that record."""
+        is_readable = max(self._state.protocol, self._state.protocol_needed) >= RETIRED_PASSWORDS.since
+        if is_readable and is_retired != self.is_retired(digest):
+            self._retired[digest] = is_retired
+
     @property
     def version_floor(self) -> int | None:
         """The version floor with pending changes. None: the state has none yet."""
@@ -391,6 +403,7 @@ class Changeset:
             merges=tuple(plan for number, plan in self._merges.items() if number not in self._finished_merges),
             finished_merges=tuple(self._finished_merges),
             access=self._access,
+            retired=self._retired or None,
             quotas=self._quotas,
             leader_zones=self._leader_zones,
             backups=self._backups,

@@ -26,7 +26,7 @@ from zkv.core.message import Message
 from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.protocol.election_time import ELECTION_MS_MAX, ElectionSetting
-from zkv.core.protocol.features import OLDEST_PROTOCOL
+from zkv.core.protocol.features import OLDEST_PROTOCOL, RETIRED_PASSWORDS
 from zkv.core.protocol.quotas import Quotas
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.protocol.settings import ELECTION_MS, LONGEST_ELECTION_MS, MAP_ROW, SETTINGS, SPLIT_BYTES, Setting
@@ -49,6 +49,7 @@ _LEADER_ZONES: Final = b"ci"
 _BACKUPS: Final = b"cz"
 _PROTOCOL: Final = b"cf"
 _CLOSED_TABLES: Final = b"cd"
+_RETIRED: Final = b"cR"
 _START, _END = b"c", b"d"
 DROPPED_SETTINGS_MAX: Final = 256  # creation requests of dropped tables, kept to recognise a late retry
 
@@ -118,6 +119,7 @@ class MapCommand(Message, frozen=True, gc=False):
     election: ElectionSetting | None = None
     leader_zones: dict[str, str] | None = None
     chosen: dict[str, int] | None = None
+    retired: dict[bytes, bool] | None = None  # digests of passwords; False: a restore has brought it back
 
     def chosen_settings(self) -> dict[str, int]:
         """Return the settings that this command stores outside the map, by name."""
@@ -149,6 +151,11 @@ _closed_tables = msgspec.msgpack.Decoder(tuple[TableId, ...])
 _access = msgspec.msgpack.Decoder(AccessPolicy)
 
 
+def encode_command(command: MapCommand) -> bytes:
+    """Encode a log entry. An unused `retired` is left out, for coordinators before RETIRED_PASSWORDS."""
+    return encode(command if command.retired else msgspec.structs.astuple(command)[:-1])
+
+
 def decode_command(payload: bytes) -> MapCommand:
     """Decode the payload of a log entry. Raises BadFrame if it is invalid."""
     try:
@@ -178,6 +185,7 @@ class CoordinatorState:
         self.chosen: dict[str, int] = {}  # the settings outside the map that an operator has set, even to the default
         self.heartbeat_settings: list[Message] = []  # follows from `chosen`
         self.access = AccessPolicy()
+        self.retired: set[bytes] = set()  # digests of the retired passwords, see `admin.users`
         self.quotas = Quotas()
         self.leader_zones: dict[str, str] | None = None  # by table name; None: an operator has never set one
         self.backups: BackupTimes = {}
@@ -206,6 +214,8 @@ class CoordinatorState:
                     state.coordinators = {info.name: info for info in _group.decode(value)}
                 case b"ca":
                     state.access = _access.decode(value)
+                case b"cR":
+                    state.retired.add(key[2:])
                 case b"ck":
                     state.quotas = _quotas.decode(value)
                 case b"ci":
@@ -295,6 +305,8 @@ class CoordinatorState:
             self.merges.pop(done, None)
         self._choose(command.chosen_settings())
         self.access = command.access or self.access
+        for digest, is_retired in (command.retired or {}).items():
+            (self.retired.add if is_retired else self.retired.discard)(digest)
         self.quotas = command.quotas or self.quotas
         self.backups = command.backups or self.backups
         if command.leader_zones is not None:
@@ -329,7 +341,7 @@ class CoordinatorState:
     def protocol_needed(self) -> int:
         """The oldest protocol whose coordinators can read this state and its log."""
         needed = [one.since for one in SETTINGS.values() if one.name in self.chosen]
-        return max([OLDEST_PROTOCOL, *needed])
+        return max([RETIRED_PASSWORDS.since if self.retired else OLDEST_PROTOCOL, *needed])
 
     @property
     def election_ms(self) -> int:
@@ -399,6 +411,7 @@ class CoordinatorState:
             changes[_BACKUPS] = encode(command.backups)
         if command.access is not None:
             changes[_ACCESS] = encode(command.access)
+        changes.update((_RETIRED + key, b"\1" if is_set else None) for key, is_set in (command.retired or {}).items())
         if command.version_floor is not None:
             changes[_VERSION_FLOOR] = command.version_floor.to_bytes(8, "big")
         if command.protocol is not None:

@@ -48,6 +48,18 @@ def test_read_is_refused_until_a_varying_default_is_stored(kind: Any, default: A
     assert things.find_one() == things.find_one()
 
 
+def test_check_warns_of_documents_that_only_the_migration_makes_readable() -> None:
+    """The old release stores more of them after the migration."""
+    things = holding(Device, {}, {"token": str(uuid4())})
+    report = migrate(things, is_check=True)
+    [warning] = report.warnings
+    assert (warning.examples, report.problems) == (["0"], [])
+    assert "Device cannot read" in warning.what
+    assert "old release" in warning.detail
+    assert not migrate(things, is_check=True, old_release_stopped=True).warnings
+    assert not migrate(holding(create_model("Thing", size=(int, 3)), {}), is_check=True).warnings
+
+
 def test_steady_or_supplied_default_needs_no_migration() -> None:
     class Account(BaseModel):
         roles: list[str] = Field(default_factory=lambda: ["user"])

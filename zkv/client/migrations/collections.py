@@ -133,7 +133,10 @@ class CollectionRun:
         if calls is not None and outcome.rejection is None:
             for finding in calls.problems(outcome.document):
                 count_in(self._report.problems, finding, [shown(outcome.document["_id"])])
-            for finding in calls.warnings(outcome.document):
+            warnings = list(calls.warnings(outcome.document))
+            if outcome.stored is not None and not self._declared.old_release_stopped:
+                warnings += calls.of_old_release(outcome.stored, outcome.document)
+            for finding in warnings:
                 count_in(self._report.warnings, finding, [shown(outcome.document["_id"])])
 
     def _replace_text_index(self, releases: ReleaseComparison) -> Steps[None]:

@@ -1,4 +1,4 @@
-"""Finds, for a check, the calls that will be refused or will miss documents although no step is pending.
+"""Finds, for a check, the calls that will be refused or will miss documents although the steps have run.
 
 A check cannot see the program's calls. So what concerns each call of a model is a problem, and the rest is a warning.
 """
@@ -19,6 +19,10 @@ from zkv.errors import CodecError, InvalidRequest
 
 _DELETED_WITHIN_MS: Final = 3_600_000  # a document that has expired later may only await a running worker
 _STORE_DEFAULT: Final = "set the field in a migration, or give it a plain default"
+_OLD_RELEASE: Final = (
+    "so the new release fails on those that the old release stores after the migration; "
+    "give each new field a plain default, such as None, or stop the old release first"
+)
 _SET_PATHS: Final = "set its fields by their paths, declare that field, or remove it in a migration"
 _READ_RAW: Final = "only `raw` and `client.documents` read them, until a worker or a MongoDB gateway deletes them"
 
@@ -53,6 +57,13 @@ class RefusedCalls:
             if not reads(model, document, is_wary=True) and reads(model, document, is_wary=False):
                 what = f"{model.mapping.model.__name__} cannot read a document that lacks a field whose default varies"
                 yield MigrationFinding("invalid", self._name, what, detail=_STORE_DEFAULT)
+
+    def of_old_release(self, stored: Document, migrated: Document) -> Iterator[MigrationFinding]:
+        """Name each model that reads a document only after its migration. The old release stores more of that form."""
+        for model in models_of(self._models, stored):
+            if not reads(model, stored, is_wary=True) and reads(model, migrated, is_wary=True):
+                what = f"{model.mapping.model.__name__} cannot read documents until they are migrated"
+                yield MigrationFinding("calls", self._name, what, detail=_OLD_RELEASE)
 
     def warnings(self, document: Document) -> Iterator[MigrationFinding]:
         """Name, once each, the writes that a document refuses, and the reads that miss it."""

@@ -12,7 +12,7 @@ from uuid import uuid4
 
 import pytest
 from fastapi.testclient import TestClient
-from invoicing import api, app
+from invoicing import Invoice, api, app
 from report import open_cents_by_tenant
 
 import zkv
@@ -111,6 +111,15 @@ def test_live_list_continues_with_the_changes_of_its_tenant(web: TestClient, mon
     events, token = live_events(web, ACME, token)
     assert [(name, invoice["is_paid"]) for name, invoice in events] == [("insert", False), ("update", True)]
     assert live_events(web, GLOBEX, token) == ([("reset", None)], "")
+
+
+def test_live_list_resets_at_a_change_that_it_cannot_read(web: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("invoicing.IDLE_S", 0.1)
+    _, token = live_events(web, ACME)
+    with app.tenant("acme"):
+        app.blocking.collection("invoices", Invoice, per_tenant=True).raw.insert_one({"number": 1})
+    monkeypatch.setattr("invoicing.IDLE_S", 30)
+    assert live_events(web, ACME, token) == ([("reset", None)], "")
 
 
 def test_report_over_all_tenants(web: TestClient) -> None:

@@ -101,7 +101,7 @@ def test_the_iteration_goes_on_after_a_time_out_and_an_invalid_document(app, exi
     with cats.watch(timeout_s=timedelta(milliseconds=50)) as watcher:
         assert list(watcher) == []
         cats.raw.insert_many([{"_id": 1, "kind": "fish"}, {"_id": 2}, {"_id": 3}])
-        with pytest.raises(zkv.CodecError, match="not a valid Cat"):
+        with pytest.raises(zkv.CodecError, match=r"not a valid Cat.*iterate again.*without a token"):
             [next(watcher, None) for _ in range(20 * PATIENT_S)]
         assert next(watcher).document == Cat(2)
     assert list(watcher) == []

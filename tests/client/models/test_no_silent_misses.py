@@ -1,6 +1,9 @@
 """A typed filter finds documents that are rewritten during its query, and values that only a read supplies."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
+from itertools import count
 from typing import Annotated, Any
 from uuid import UUID
 
@@ -150,6 +153,51 @@ def test_document_that_is_rewritten_before_a_late_guard_is_found(layout: str, ca
     shop.memory.answer = answer_last_scan_first
     assert CALLS[call](shop.run, things._methods)
     assert shop.memory.answer == answer
+
+
+def _requests_of(shop: Shop, call: Callable[[], bool], write: Callable[[], object], place: int) -> int:
+    """Make the call, and count its requests. The write runs before the one at this place."""
+    answer, sent = shop.memory.answer, count()
+
+    def answer_after_write(request: Any) -> Any:
+        if isinstance(request, Together):
+            return list(map(answer_after_write, request.requests))
+        shop.memory.answer = answer
+        if next(sent) == place:
+            write()
+        found = answer(request)
+        shop.memory.answer = answer_after_write
+        return found
+
+    shop.memory.answer = answer_after_write
+    assert call(), f"a write before request {place} has hidden a document"
+    shop.memory.answer = answer
+    return next(sent)
+
+
+@pytest.mark.parametrize("call", ["count", "find", "first"])
+@pytest.mark.parametrize(
+    "layout",
+    [
+        "one shard",
+        "no stamps",
+        *(pytest.param(one, marks=pytest.mark.slow) for one in ("second form", "pages", "shard key", "spread")),
+    ],
+)
+def test_document_that_gets_an_older_form_during_a_query_is_found(layout: str, call: str, monkeypatch: Any) -> None:
+    shop, last = Shop(), {"rank": 1, "state": b"open" if layout == "second form" else "open"}
+    if layout in ("shard key", "spread"):
+        shop.run(shop.client.shard_collection(THINGS, {"state": "hashed"} if layout == "shard key" else {"_id": 1}))
+    if layout == "pages":
+        monkeypatch.setattr("zkv.documents.store.layout.limits.FIRST_PAGE_ROWS", 1)
+    things = holding(Thing, {"rank": 0} | OPEN, last, indexes=[zkv.Index([("state", 1), ("rank", 1)])], shop=shop)
+    query, id = partial(CALLS[call], shop.run, things._methods), int(layout == "pages")
+    shop.memory.gives_stamps = layout != "no stamps"
+    assert query()
+    save_as_old_release = partial(database(shop).things.replace_one, {"_id": id}, {"rank": id})
+    for place in range(_requests_of(shop, query, save_as_old_release, -1)):
+        _requests_of(shop, query, save_as_old_release, place)
+        migrate(shop, [id])
 
 
 NEAR = {"$near": {"$geometry": {"type": "Point", "coordinates": [0, 0]}}}

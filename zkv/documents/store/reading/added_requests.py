@@ -1,7 +1,8 @@
-"""Sends the guards of a read in its first round trip, and makes sure that none of them counts if it came too late.
+"""Sends the guards of a read in its first round trip, and makes sure that they were empty at the time of its request.
 
-The requests of a round trip have no order. A document that is rewritten after the read's own request and before a guard
-would be in neither answer. So unless the stamps of the replies show one moment, that request is sent again.
+The requests of a round trip have no order. A document that is rewritten between the read's own request and a guard, to
+either form, can be in neither answer. So unless the stamps of the replies show one moment, the guards are sent again,
+and so is that request if no guard preceded it.
 """
 
 from collections.abc import Callable, Sequence
@@ -23,12 +24,19 @@ Judge = Callable[[list[Any]], Steps[None]]
 
 
 def with_guards(
-    steps: Steps[T], guards: Sequence[KeyRequest[Any]], judge: Judge, needs_order: Callable[[], bool], *, stamps: bool
+    steps: Steps[T],
+    guards: Sequence[KeyRequest[Any]],
+    judge: Judge,
+    needs_order: Callable[[], bool],
+    *,
+    stamps: bool,
+    may_be_late: bool,
 ) -> Steps[T]:
     """Run the steps, and send the `guards` with their first request. `judge` gets these answers, and can raise.
 
-    As soon as `needs_order`, the first request is repeated with the next one. Raises NeedsOtherPlan if its answer
-    differs. `stamps` says that one shard may get all requests, so its stamps can save that repetition.
+    As soon as `needs_order`, the guards are repeated with the next request. If they `may_be_late`, so is the first
+    request, which raises NeedsOtherPlan if its answer differs. `stamps` says that one shard may get all requests, so
+    its stamps can save that repetition.
     """
     with closing(steps):
         try:
@@ -42,7 +50,10 @@ def with_guards(
         answer = yield from _exchange(request, guards, judge)
         if stamps and replies.are_of_one_moment:
             unsure = ()
-        compare = partial(_require_same, answer if isinstance(request, Together) else [answer])
+        elif unsure:
+            first = answer if isinstance(request, Together) else [answer]
+            unsure = [*guards, *unsure] if may_be_late else guards
+            judge = partial(_judge_again, judge, len(guards), first if may_be_late else [])
         while True:
             try:
                 request = steps.throw(answer) if isinstance(answer, ZkvError) else steps.send(answer)
@@ -50,7 +61,7 @@ def with_guards(
                 result: T = last.value
                 break
             if unsure and needs_order():
-                answer = yield from _exchange(request, _copies(unsure), compare)
+                answer = yield from _exchange(request, _copies(unsure), judge)
                 unsure = ()
                 continue
             try:
@@ -58,7 +69,7 @@ def with_guards(
             except ZkvError as error:
                 answer = error
     if unsure and needs_order():
-        yield from _exchange(Together([]), _copies(unsure), compare)
+        yield from _exchange(Together([]), _copies(unsure), judge)
     return result
 
 
@@ -72,10 +83,10 @@ def _copies(reads: Sequence[Any]) -> list[Request[Any]]:
     return [request_for(one.items[0] if one.kind == SCAN else one.items) for one in reads]
 
 
-def _require_same(first: list[Any], second: list[Any]) -> Steps[None]:
-    if first != second:
+def _judge_again(judge: Judge, guards: int, first: list[Any], answers: list[Any]) -> Steps[None]:
+    yield from judge(answers[:guards])
+    if answers[guards:] != first:
         raise NeedsOtherPlan
-    yield from ()
 
 
 def _exchange(request: Request[Any], added: Sequence[Request[Any]], judge: Judge) -> Steps[Any]:

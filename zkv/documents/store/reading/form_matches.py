@@ -58,6 +58,7 @@ class FormMatches(Matches):
 
     _absent: Sequence[Deviation] = ()  # a scan has shown that the plans miss no document with these
     _earlier: Sequence[_Range] = ()  # guards that were read before this attempt, and so before all of its requests
+    _pages = 0  # that this attempt has read
     _text_ids: list[str] | None = None  # the unusual texts for the filter's `_id`s; None before the search for them
 
     def __init__(self, state: StoreState, namespace: Namespace, query: Query, form: Form) -> None:
@@ -86,10 +87,12 @@ class FormMatches(Matches):
         if self._query.sample:
             return None
 
-        def guarded(steps: "Steps[T]", is_checked: "Callable[[], bool]") -> "Steps[T]":
+        def guarded(steps: "Steps[T]", is_checked: "Callable[[], bool] | None") -> "Steps[T]":
             steps = self._guarded(opened.collection, [self._risks[id(self.plan)]], steps, is_checked)
             if "_id" in self._query.filter and self._text_ids is None and self._wants_any_of_id:
                 return self._searching_after_miss(opened.collection, steps)
+            if self._query.sort and is_checked is not None and self._wants_one:
+                return self._guarding_first(opened, steps)
             return steps
 
         return guarded
@@ -117,6 +120,16 @@ class FormMatches(Matches):
                 self._present += self._form.deviations("_id")
                 self._planned_for = None
                 raise NeedsOtherPlan
+        return result
+
+    def _guarding_first(self, opened: OpenCollection, steps: Steps[T]) -> Steps[T]:
+        """Run a read of the first document in an order, which gets no check. Raises NeedsOtherPlan.
+
+        The guards hold for its first page of entries. If the result depends on later reads, they are read again.
+        """
+        result = yield from steps
+        if self._pages > 1 or opened.has_left_out:
+            yield from self._guarded(opened.collection, [self._risks[id(self.plan)]], self._state.run_all([]), None)
         return result
 
     def _search_ids(self, collection: Collection, ids: Sequence[Any]) -> Steps[None]:
@@ -178,6 +191,7 @@ class FormMatches(Matches):
 
     def _begin(self, opened: OpenCollection) -> None:
         super()._begin(opened)
+        self._pages = 0
         if self._query.limit and (self._present or self._assumed):  # usually all that a widened plan reads matches
             self._page_rows = min(self._page_rows, self._query.limit)
 
@@ -190,6 +204,7 @@ class FormMatches(Matches):
 
         Otherwise a migration could move a document into a part of a new range that the merge has already read.
         """
+        self._pages += 1
         may_meet_migration = self._present and not self._is_repeatable and not self._state.is_at_one_moment
         if may_meet_migration and self.plan is not None and self.plan.is_sorted:
             plan = safe_from_rewrites(self.plan, self._present)
@@ -202,7 +217,7 @@ class FormMatches(Matches):
         return super()._page(wanted)
 
     def _guarded(
-        self, collection: Collection, risks: Sequence[Risks], steps: Steps[T], is_checked: Callable[[], bool]
+        self, collection: Collection, risks: Sequence[Risks], steps: Steps[T], is_checked: Callable[[], bool] | None
     ) -> Steps[T]:
         """Send the guards with the first request of the steps. Raises NeedsOtherPlan."""
         ranges: list[_Range] = []
@@ -214,17 +229,18 @@ class FormMatches(Matches):
                 ranges += self._ranges_of(collection, one)
         if not ranges:
             return steps
-        may_be_late = not self._state.is_at_one_moment and not all(map(self._earlier.__contains__, ranges))
+        may_be_late = is_checked is not None and not all(map(self._earlier.__contains__, ranges))
         return with_guards(
             steps,
             [requests.scan_page(start, end, limit=1) for _, start, end in ranges],
             partial(self._judge, collection, risks, ranges, may_be_late),
-            lambda: may_be_late and self._needs_order(is_checked()),
-            stamps=may_be_late and len(collection.prefixes) == 1 and not is_checked(),
+            lambda: is_checked is not None and self._needs_order(is_checked()),
+            stamps=is_checked is not None and len(collection.prefixes) == 1,
+            may_be_late=may_be_late,
         )
 
     def _needs_order(self, is_checked: bool) -> bool:
-        """Whether a late guard could make the result wrong. A read that has found its one document gets no check."""
+        """Whether the guards need a second round. A read that has found its one document gets no check."""
         if not self._wants_one:
             return not is_checked
         return bool(self._query.sort) or not (is_checked or self._found)
@@ -356,7 +372,7 @@ class FormMatches(Matches):
             others = [risks for plan, risks in self._risks.items() if plan != id(self.plan)]
             self._may_switch = False
             try:
-                yield from self._guarded(opened.collection, others, self._state.run_all([]), lambda: True)
+                yield from self._guarded(opened.collection, others, self._state.run_all([]), None)
             except NeedsOtherPlan:
                 if self._is_repeatable:
                     raise

@@ -518,7 +518,7 @@ class Matches:
         self.plans, self._contest, self._entries = self.plans_for(opened.collection), None, ()
         self._adopt(opened.collection, self.plans[0], is_change=True)
         if (guard := self.guard(opened)) is not None:
-            yield from guard(self._state.run_all([]), lambda: True)
+            yield from guard(self._state.run_all([]), None)
         yield from opened.check()
         self._begin_plan(opened)
         if self._progress is not None:

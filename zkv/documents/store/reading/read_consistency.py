@@ -48,7 +48,7 @@ from zkv.errors import SnapshotGone, Unavailable, ZkvError
 T = TypeVar("T")
 Wanted = tuple[bytes, ...] | ScanWindow  # the keys of a read, or the page of a scan
 Answerer = Callable[[Sequence[Request[Any]]], Steps[list[Any]]]
-Guarded = Callable[[Steps[Any], Callable[[], bool]], Steps[Any]]
+Guarded = Callable[[Steps[Any], Callable[[], bool] | None], Steps[Any]]
 
 _SNAPSHOTS_MAX: Final = 3  # of one read; each that is lost can have cost a time-out
 _UNCHECKED_KINDS: Final = (INDEXES, PIECE)  # OpenCollection checks the first, and a piece never changes
@@ -73,10 +73,10 @@ def at_one_moment(
     `needs_check` can accept a result without a check. With `may_mix`, only a small read is checked and no snapshot is
     taken, so the result can mix several moments.
 
-    `guard` adds requests to the first one of each attempt: see `added_requests`. They need no check. Its second
-    argument says whether the check repeats that first request, or all requests show one moment anyway.
+    `guard` adds requests to the first one of each attempt and of each check: see `added_requests`. Its second argument
+    says whether the check repeats that first request. It is None where the order of the requests does not matter.
     """
-    guarded: Callable[[], Steps[T]] = read if guard is None else lambda: guard(read(), lambda: True)
+    guarded: Callable[[], Steps[T]] = read if guard is None else lambda: guard(read(), None)
     if state.is_at_one_moment:
         return (yield from guarded())
     record = _Record(state, opened, {}, may_look_ahead=not may_mix)
@@ -93,7 +93,7 @@ def at_one_moment(
                 raise
             break
         record.remember_size()
-        if not needs_check(result) or (may_mix and record.is_large) or (yield from record.is_one_moment()):
+        if not needs_check(result) or (may_mix and record.is_large) or (yield from record.is_one_moment(guard)):
             return result
         if record.is_large or not left:
             break
@@ -237,9 +237,19 @@ class _Record:
             self._later = [(wanted, _versions_in(answer)) for wanted, answer in self._answers.items()]
             self._markers, self._answers = self._first_markers, {}
 
-    def is_one_moment(self) -> Steps[bool]:
-        """Read again what is needed, and return whether there was a moment at which all recorded answers held."""
+    def is_one_moment(self, guard: Guarded | None) -> Steps[bool]:
+        """Read again what is needed, and return whether there was a moment at which all recorded answers held.
+
+        If that needs a request, the moment can be later than the first read of the guards. So these are sent with it.
+        """
         unsure = self._unsure()
+        if not unsure and not self.is_large:
+            return True
+        check = self._check(unsure)
+        is_one: bool = yield from (check if guard is None else guard(check, None))
+        return is_one
+
+    def _check(self, unsure: list[Wanted]) -> Steps[bool]:
         if unsure:
             answers = yield from self._state.run_all([_ask(wanted) for wanted in unsure])
             self.new_answers = dict(zip(unsure, answers, strict=True))

@@ -58,6 +58,7 @@ class OpenCollection:
     - `expired`: the encoded `_id`s whose entries the sources leave out. If it is None, any entry can be that of an
       expired document, so no entry may stand in for its document.
     - `found_in`: with a placement, the bucket in which an index entry has named each unread document.
+    - `has_left_out`: a sorted read has left out a document, because its entry had moved since the scan.
     - `hidden`: the number of documents that were read, and have turned out to be expired.
     - `indexes`: the indexes that the read uses.
     - `is_confirmed`: the collection was current at some moment of the read.
@@ -75,6 +76,7 @@ class OpenCollection:
         "collection",
         "expired",
         "found_in",
+        "has_left_out",
         "hidden",
         "indexes",
         "is_confirmed",
@@ -93,8 +95,7 @@ class OpenCollection:
         self.keys_examined = 0
         self.passed = self.hidden = 0
         self.expired: Set[bytes] | None = _NO_IDS
-        self.is_confirmed = False
-        self.is_paged = False
+        self.is_confirmed = self.is_paged = self.has_left_out = False
         self.needs_moment = True
         self._catalogue = catalogue
         self._unchecked: set[int] | None = None  # within `checked_once`: the buckets of pages that wait for their check

@@ -52,6 +52,8 @@ class OrderedSource:
             place = self._place(page[at], values[at])
             is_ahead = place is not None and (self._passed is None or self._is_after(place, self._passed))
             places[at] = place if is_ahead or place == places[at] else None
+            if places[at] is None:
+                self._entries.note_left_out()
         self._waiting += compress(zip(places, page, strict=True), places)
         self._passed = end
         self._waiting.sort(key=itemgetter(0), reverse=self._entries.reverse)

@@ -313,6 +313,10 @@ class IndexSource:
         values, versions = zip(*map(self._entries.pop, ids), strict=True)
         return values, [0] * len(ids) if self._opened.collection.has_roots else versions
 
+    def note_left_out(self) -> None:
+        """Record that a document is left out, because its entry has moved."""
+        self._opened.has_left_out = True
+
     def _is_short(self, encoded_id: bytes) -> bool:
         """Whether the entry alone gives the document's place in the order, or no order is needed."""
         return self._entries is None or len(self._entries[encoded_id][0]) + len(encoded_id) <= _SHORT_BYTES

@@ -92,3 +92,25 @@ def test_reads_and_writes_of_one_key_keep_their_order(late: str, monkeypatch: py
     get = {"op": "get", "key": "k0"}
     results = send(gateway, [get, PUTS[0], PUTS[1], get, {"op": "delete", "key": "k0"}, get]).json["results"]
     assert [one["value"] for one in results if "key" in one] == [None, "1", None]
+
+
+@pytest.mark.parametrize(
+    ("second", "value"), [({"op": "put", "value": "7"}, "7"), ({"op": "increment"}, "2"), ({"op": "delete"}, None)]
+)
+def test_write_does_not_overtake_a_slow_put_of_its_key(
+    second: Any, value: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gateway = MemoryGateway()
+    ask = gateway.cluster.ask
+
+    async def overtaken(request: Any) -> Any:
+        await asyncio.sleep(0)
+        return await ask(request)
+
+    def ask_late(request: Any, **_: Any) -> Any:
+        is_first = getattr(request, "items", ()) and getattr(request.items[0], "value", None) == b"1"
+        return asyncio.ensure_future(overtaken(request)) if is_first else ask(request)
+
+    monkeypatch.setattr(gateway.cluster, "ask", ask_late)
+    operations = [{"op": "put", "key": "k", "value": "1"}, {"key": "k", **second}, {"op": "get", "key": "k"}]
+    assert send(gateway, operations).json["results"][-1]["value"] == value

@@ -60,15 +60,19 @@ async def batch(call: Call) -> Response:
 
 
 def _rounds(operations: list[rows.Operation]) -> list[list[rows.Operation]]:
-    """Divide a batch, so that no round both reads and writes a row: a read does not wait for the writes in flight."""
+    """Divide a batch, so that a row occurs several times in a round only with reads, or only with increments.
+
+    Requests in flight keep no order: a read passes a write, and a write passes a large or a repeated one.
+    """
     rounds: list[list[rows.Operation]] = []
-    reads: dict[tuple[str, bytes], bool] = {}  # whether the last round reads a row, or writes it
+    uses: dict[tuple[str, bytes], type] = {}  # the operation of the last round on each row
     for one in operations:
-        row, is_read = (one.table, one.name()), type(one) is rows.Get
-        if not rounds or len(rounds[-1]) == BATCH_OPERATIONS_MAX or reads.get(row, is_read) != is_read:
+        row, use = (one.table, one.name()), type(one)
+        must_wait = row in uses and (uses[row] is not use or use not in (rows.Get, rows.Increment))
+        if not rounds or len(rounds[-1]) == BATCH_OPERATIONS_MAX or must_wait:
             rounds.append([])
-            reads.clear()
-        reads[row] = is_read
+            uses.clear()
+        uses[row] = use
         rounds[-1].append(one)
     return rounds
 
@@ -138,7 +142,7 @@ def _requests(
     """Return the requests for the operations at these places, each with the places that it serves.
 
     The reads of a table share requests, and so do its small puts. The operations on a key that occurs several times
-    have a request each, which keeps their order. Raises InvalidRequest or TooLarge.
+    have a request each. Raises InvalidRequest or TooLarge.
     """
     requests: list[tuple[KeyRequest[Any], list[int]]] = []
     reads: defaultdict[str, list[int]] = defaultdict(list)

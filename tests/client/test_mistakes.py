@@ -37,26 +37,26 @@ def test_delete_range_refuses_a_start_that_looks_like_a_prefix(server: FakeServe
         assert table.delete_range("visits", None) == client.delete_range(start="user:") == 1
 
 
-def test_scan_that_starts_at_the_name_of_a_table_warns_at_the_caller(server: FakeServer) -> None:
+def test_scan_that_starts_at_the_name_of_a_table_is_refused(server: FakeServer) -> None:
     async def scan() -> None:
         async with await zkv.connect_async(server.coordinator) as client:
             assert [row async for row in client.scan("default")] == []
 
     with zkv.connect(server.coordinator) as client:
         for call in (lambda: list(client.scan("default")), lambda: asyncio.run(scan())):
-            with pytest.warns(UserWarning, match="write `table='default'` to read it") as warned:
+            with pytest.raises(zkv.InvalidRequest, match="write `table='default'` to read it"):
                 call()
-            assert [one.filename for one in warned] == [__file__]
 
 
-@pytest.mark.filterwarnings("error")
-def test_other_scans_do_not_warn_and_do_not_ask_for_the_map(server: FakeServer) -> None:
+def test_other_scans_run_and_do_not_ask_for_the_map(server: FakeServer) -> None:
     with zkv.connect(server.coordinator) as client:
         requests = client._io.map_cache._requested
         scans = [
             client.scan("no-table"),
             client.scan(b"default"),
             client.scan(start="default"),
+            client.scan("default", "e"),
+            client.scan("default", end="e"),
             client.scan("default", table="default"),
             client.table("default").scan("default"),
         ]

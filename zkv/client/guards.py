@@ -10,7 +10,7 @@
 | `__del__` waits for a result in the I/O thread of a client | InvalidRequest; nothing is sent |
 | `__del__` waits for a result after the `atexit` handlers | InvalidRequest; nothing is sent |
 | the I/O thread of a client is blocked | Timeout soon after the deadline |
-| `scan` gets the name of a table in place of its first key | UserWarning; the scan runs as it was written |
+| `scan` gets the name of a table in place of its first key | InvalidRequest; nothing is sent |
 | a client was never closed | ResourceWarning; its connections are closed |
 """
 
@@ -206,21 +206,20 @@ def warn_unclosed() -> None:
     warnings.warn("a zkv client was never closed: use `with`, or call `close`", ResourceWarning, stacklevel=2)
 
 
-def warning_of_table_name(scan: F) -> F:
-    """Decorate `scan` of a client so that it warns if its first key is the name of a table.
+def refuses_table_name(scan: F) -> F:
+    """Decorate `scan` of a client so that it refuses a lone positional key that is the name of a table.
 
-    `scan("orders")` reads the table "orders" on a snapshot, but on a client it reads the default table from that key
-    on. A caller that writes `start=` or `table=` gets no warning. The check uses the client's shard map, and sends no
-    request.
+    `scan("orders")` reads the table "orders" on a snapshot, but on a client it would read the default table from that
+    key on. The check uses the client's shard map, and sends no request.
     """
 
     @wraps(scan)
     def checked(client: Any, /, *args: Any, **kwargs: Any) -> Any:
-        if args and isinstance(name := args[0], str) and "table" not in kwargs:
+        if len(args) == 1 and isinstance(name := args[0], str) and not kwargs.keys() & {"table", "end", "prefix"}:
             shard_map = client._io.map_cache.map
             if shard_map is not None and shard_map.table(name) is not None:
-                what = f"scan({name!r}) reads the table default from the key {name!r} on, but a table has this name"
-                warnings.warn(f"{what}: write `table={name!r}` to read it, or else `start={name!r}`", stacklevel=2)
+                what = f"scan({name!r}) would read the table default from that key on, but a table has this name"
+                raise InvalidRequest(what, advice=f"write `table={name!r}` to read it, or else `start={name!r}`")
         return scan(client, *args, **kwargs)
 
     return cast(F, checked)

@@ -78,13 +78,42 @@ def test_health_warns_of_a_job_that_fails_at_its_start(tmp_path):
         assert ["continuous backup has failed" in text for text in warnings()] == [True]
 
 
-def test_point_without_the_settings_says_so(tmp_path, monkeypatch):
+@pytest.mark.parametrize("reader", ["archived_settings", "archived_quotas"])
+def test_first_point_waits_for_the_quotas_and_settings(tmp_path, monkeypatch, reader):
     def stop(point):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(follower, "archived_settings", lambda client: None)
+    def note(line):
+        notes.append(line)
+        monkeypatch.undo()
+
+    monkeypatch.setattr(follower, reader, lambda *_: None)
     location, settings, notes = locate(str(tmp_path), ())[0], follower.Settings(0.1, 60, 60, None, True, 30), []
     with Cluster(nodes=1) as cluster, cluster.client(timeout_s=30) as client, ThreadPoolExecutor(1) as thread:
         with pytest.raises(KeyboardInterrupt):
-            follower.Follower(client, location, settings, notes.append, stop).run(thread)
-        assert any("can lack tuned settings" in note for note in notes)
+            follower.Follower(client, location, settings, note, stop).run(thread)
+        assert "trying again: quotas and settings cannot be saved" in notes[0]
+
+
+def test_backup_lacks_quotas_or_settings_only_on_request(tmp_path, monkeypatch, capfd):
+    def zkv(*words):
+        return run(["backup", str(tmp_path), *words, "--address", cluster.address])
+
+    with Cluster(nodes=1) as cluster:
+        for reader, words in (
+            ("archived_settings", []),
+            ("archived_quotas", []),
+            ("archived_quotas", ["-t", "default"]),
+        ):
+            monkeypatch.setattr(f"zkv.cli.backups.backup.{reader}", lambda *_: None)
+            assert (zkv(*words) != 0, "--no-users" in capfd.readouterr().err) == (True, True)
+            assert not list(tmp_path.rglob("*.zkv"))
+        assert (zkv("--no-users"), "are not saved" in capfd.readouterr().err) == (0, True)
+
+
+def test_backup_refuses_a_second_tenant(tmp_path, capfd):
+    words = ["backup", str(tmp_path / "a.zkv"), "--tenant", "shop/a", "--tenant", "shop/b", "--address"]
+    with Cluster(nodes=1) as cluster, cluster.client(timeout_s=30) as client:
+        assert all(map(client.app("shop").tenants.create, "ab"))
+        assert run([*words, cluster.address]) != 0
+    assert ("one tenant" in capfd.readouterr().err, list(tmp_path.iterdir())) == (True, [])

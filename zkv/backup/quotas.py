@@ -8,9 +8,7 @@ from zkv.core.formats.redis import is_redis_database
 from zkv.core.protocol.quotas import Quota
 from zkv.errors import Timeout, Unavailable
 
-# Rows can be saved without a coordinator. After this time, the backup lacks the quotas, and says so. A missing quota
-# deletes no row.
-_TIMEOUT_S = 5.0
+_TIMEOUT_S = 5.0  # with --no-users, the rows are then saved without a coordinator
 
 
 def present_quotas(client: zkv.Client, timeout_s: float) -> list[Quota]:
@@ -33,6 +31,12 @@ def archived_quotas(client: zkv.Client, tables: Container[str]) -> tuple[Quota, 
     except (Timeout, Unavailable):
         return None
     return tuple([quota for quota in found if quota.name in tables or is_redis_database(quota.name)])
+
+
+def no_coordinator() -> Unavailable:
+    """Return the error of a backup that cannot read the quotas or the tuned settings."""
+    advice = "repeat it when a coordinator leads; with --no-users, the backup goes on without them"
+    return Unavailable("quotas and settings cannot be saved: no leading coordinator replies", advice=advice)
 
 
 def restorable_quotas(client: zkv.Client, quotas: Iterable[Quota], restored: Container[str]) -> list[Quota]:

@@ -22,7 +22,7 @@ from zkv.backup.points.recording import Recorder, record_point
 from zkv.backup.points.segment import Point
 from zkv.backup.points.stored import timeline_of
 from zkv.backup.points.timeline import NO_PARENT, shown_time
-from zkv.backup.quotas import archived_quotas
+from zkv.backup.quotas import archived_quotas, no_coordinator
 from zkv.backup.retention import Policy, prune, record_policy
 from zkv.backup.tuned_settings import archived_settings
 from zkv.backup.users import archived_access
@@ -82,8 +82,8 @@ class Follower:
         self._last: Point | None = None
         self._full: Future[Point] | None = None  # the old log continues while a new full backup is written
         self._access: ArchivedAccess | None = None
-        self._quotas: tuple[Quota, ...] = ()
-        self._tuned: dict[str, int] = {}
+        self._quotas: tuple[Quota, ...] | None = None
+        self._tuned: dict[str, int] | None = None
         self._total_at_s = self._report_at_s = self._full_at_s = self._coordinator_at_s = self._tuned_at_s = 0.0
         self._warn_at_s: float | None = None  # while points fail: when to tell the coordinators
         self._problem = ""
@@ -239,7 +239,7 @@ class Follower:
             self._coordinator_at_s = time.monotonic() + _CHECK_S
             self._note_once("zkv: while no coordinator replies, points have the last known users and quotas")
         header = structs.replace(header, access=self._access or ArchivedAccess())
-        return extended_header(header, self._quotas, self._tuned)
+        return extended_header(header, self._quotas or (), self._tuned or {})
 
     def _read_settings(self, header: Header) -> bool:
         try:
@@ -249,9 +249,11 @@ class Follower:
                 raise
             return False
         quotas = archived_quotas(self._client, {table.name for table in header.tables})
-        self._quotas = self._quotas if quotas is None else quotas
         if quotas is not None:
+            self._quotas = quotas
             self._read_tuned()
+        if self._settings.users and self._tuned is None:  # no quotas and settings are known yet
+            raise no_coordinator()
         return quotas is not None
 
     def _read_tuned(self) -> None:
@@ -259,7 +261,8 @@ class Follower:
         if time.monotonic() < self._tuned_at_s:
             return
         if (tuned := archived_settings(self._client)) is None:
-            self._note_once("zkv: until the leading coordinator sends its status, points can lack tuned settings")
+            if self._tuned is not None or not self._settings.users:
+                self._note_once("zkv: until the leading coordinator sends its status, points can lack tuned settings")
         else:
             self._tuned, self._tuned_at_s = tuned, time.monotonic() + _CHECK_S
 

@@ -15,7 +15,7 @@ from zkv.backup.locations import Location, is_location, locate
 from zkv.backup.names import backup_name
 from zkv.backup.owners import duties
 from zkv.backup.owners.marks import Label, cluster_name
-from zkv.backup.quotas import archived_quotas
+from zkv.backup.quotas import archived_quotas, no_coordinator
 from zkv.backup.retention import Policy, prune, record_policy
 from zkv.backup.saving import contents, write_archive
 from zkv.backup.selection import tenant_in
@@ -44,7 +44,8 @@ def backup(
     ],
     table: b.TablesOption = None,
     tenant: Annotated[
-        str | None, typer.Option("--tenant", metavar="APP/NAME", help="Only this tenant's collections and jobs.")
+        list[str] | None,
+        typer.Option("--tenant", metavar="APP/NAME", help="Only this tenant's collections and jobs. Give only one."),
     ] = None,
     users: b.UsersOption = None,
     encryption_key: b.KeyOption = None,
@@ -66,11 +67,14 @@ def backup(
     Example: zkv backup acme.zkv --tenant billing/acme
     """
     policy, chosen = b.policy_of(keep, keep_for), sorted(set(table or ()))
-    if tenant is not None:
+    if tenant:
+        if len(set(tenant)) > 1:  # `zkv restore` takes several, so the last one must not override the others
+            raise InvalidRequest("a backup with --tenant holds one tenant", advice="run the command for each")
         if chosen or users or policy is not None or adopt:
             what = "--tenant excludes --table, --users, --keep, --keep-for and --adopt"
             raise InvalidRequest(what, advice="leave them out")
-        _backup_tenant(path, Tenant(*tenant_in(tenant)), load_keys(encryption_key), address, timeout, as_json=as_json)
+        one = Tenant(*tenant_in(tenant[0]))
+        _backup_tenant(path, one, load_keys(encryption_key), address, timeout, as_json=as_json)
         return
     is_job = not chosen and path != "-" and (policy is not None or is_location(path))
     with ExitStack() as job:
@@ -92,7 +96,7 @@ def backup(
             with noting_damage(client, chosen):
                 snapshot = stack.enter_context(with_spares(client.snapshot(*chosen)))
             _note_missing_spares(snapshot)
-            header = header_of(client, snapshot, created_s, access, only=chosen)
+            header = _header_of(client, snapshot, created_s, access, chosen, needs_coordinator=users is not False)
             rows = save(_stdout(keys) if location is None else location.writing(name), client, snapshot, header)
         if location is not None and label is not None:
             if adopt:
@@ -148,21 +152,29 @@ def _note_missing_spares(snapshot: Snapshot) -> None:
         note(f"zkv: a restart of {' or '.join(nodes)} would end this backup: followers lag, or run an older release")
 
 
-def header_of(
-    client: zkv.Client, snapshot: Snapshot, created_s: int, access: ArchivedAccess, *, only: Sequence[str] = ()
+def _header_of(
+    client: zkv.Client,
+    snapshot: Snapshot,
+    created_s: int,
+    access: ArchivedAccess,
+    only: Sequence[str],
+    *,
+    needs_coordinator: bool,
 ) -> Header:
     """Build the header for a backup of this snapshot, with the quotas and settings that the coordinators report.
 
-    If no coordinator replies, it prints a note and saves neither. `only` names the chosen tables, and is empty for
-    all. Only a backup of all tables has settings.
+    If no coordinator replies, it raises Unavailable, or without `needs_coordinator` prints a note and saves neither.
+    `only` names the chosen tables, and is empty for all. Only a backup of all tables has settings.
     """
     tables = tuple([archived_table(info, pins) for info, pins in snapshot.contents.tables.values()])
     header = Header(created_s, snapshot.contents.newest, tables, access)
     found = archived_quotas(client, {table.name for table in tables})
+    settings = {} if only else archived_settings(client)
+    if needs_coordinator and (found is None or settings is None):
+        raise no_coordinator()
     if found is None:
         note("zkv: quotas are not saved: no coordinator replies")
     quotas = tuple([quota for quota in found or () if not only or quota.name in only])
-    settings = {} if only else archived_settings(client)
     if settings is None:
         note("zkv: the settings of `zkv tune` are not saved: no coordinator replies")
     return extended_header(header, quotas, settings or {})

@@ -11,6 +11,7 @@ from zkv.documents.aggregation.stage import (
     Context,
     Find,
     Item,
+    OwnStage,
     ParsedStages,
     Scope,
     Stage,
@@ -156,6 +157,8 @@ def _compile(stages: ParsedStages, scope: Scope) -> Stages:
         if name in STAGES:
             following = stages[place + 1] if place + 1 < len(stages) else ("", None)
             compiled.append(STAGES[name](spec, scope._replace(following=following)))
+        elif isinstance(spec, OwnStage):
+            compiled.append(spec.start)
         elif name not in _OUTPUTS and name not in SOURCES:
             raise DocumentError(f"the stage {name} is not supported", Code.NotImplemented)
     return Stages(stages, compiled)

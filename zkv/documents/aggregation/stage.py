@@ -268,6 +268,14 @@ Stage = Callable[[Context], Step]
 ParsedStages = list[tuple[str, Any]]  # names and specifications
 
 
+class OwnStage:
+    """The specification of a stage that the store has compiled, and that no stage moves past. `explain` has `shown`."""
+
+    def __init__(self, shown: Mapping[str, Any], start: Stage) -> None:
+        self.shown = shown
+        self.start = start
+
+
 class Stages(NamedTuple):
     """A compiled pipeline. `parsed` has the name and specification of each stage, and `stages` its compiled form."""
 
@@ -395,6 +403,6 @@ def parse_stage(stage: Any) -> tuple[str, Any]:
     if len(stage) != 1:
         raise DocumentError("A pipeline stage specification object must contain exactly one field.", 40323)
     ((name, spec),) = stage.items()
-    if name not in STAGE_NAMES:
+    if name not in STAGE_NAMES and not isinstance(spec, OwnStage):
         raise DocumentError(f"Unrecognized pipeline stage name: '{name}'", 40324)
     return name, spec

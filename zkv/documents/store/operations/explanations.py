@@ -7,7 +7,7 @@ from typing import Any
 from bson import Int64
 
 from zkv.documents.aggregation.pipeline import Pipeline
-from zkv.documents.aggregation.stage import Collections, Item, Wait
+from zkv.documents.aggregation.stage import Collections, Item, OwnStage, Wait
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.bson_codec import Document
@@ -62,6 +62,8 @@ def explain_pipeline(
 
 
 def _shown(name: str, spec: Any) -> Any:
+    if isinstance(spec, OwnStage):
+        return spec.shown
     return {"path": spec} if name == "$unwind" and isinstance(spec, str) else spec
 
 

@@ -26,6 +26,7 @@ from zkv.documents.store.operations.pipeline_collation import in_collation
 from zkv.documents.store.planning.min_max import Bounds, Hint
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, Cursor
 from zkv.documents.store.reading.query_execution import Query
+from zkv.documents.store.views.in_form import stages_in_form
 from zkv.documents.store.views.resolution import query_stages, resolve
 from zkv.documents.values.paths import place, split
 
@@ -82,9 +83,10 @@ class Aggregation(NamedTuple):
         cursor = yield from or_view(namespace, self._on_collection(namespace), self.on_view)
         return CursorOrView(namespace, cursor, self.on_view)
 
-    def on_view(self, view: View) -> Steps[Cursor]:
+    def on_view(self, view: View, *, converts: bool = True) -> Steps[Cursor]:
         """Run the pipeline after the stages of the view. The user needs rights on all that the pipeline names.
 
+        The stages see the caller's form, but only if it `converts` do the results have that form.
         Raises DocumentError for `min` and `max`, and for a first stage such as `$collStats`, which needs a collection.
         """
         if isinstance(self.hint, Bounds):
@@ -94,8 +96,10 @@ class Aggregation(NamedTuple):
             raise IsView(view)
         require_rights(self.state, view.namespace, pipeline)
         require_one_database(self.state, view.namespace, pipeline)
+        form = self.state.form
+        own = self.stages if form is None else stages_in_form(form, self.stages, converts=converts)
         state, source, stages, _ = yield from resolve(self.state, view)
-        return (yield from self._replace(state=state, stages=[*stages, *self.stages])._on_collection(source))
+        return (yield from self._replace(state=state, stages=[*stages, *own])._on_collection(source))
 
     def _on_collection(self, namespace: Namespace) -> Steps[Cursor]:
         return in_collation(
@@ -115,7 +119,7 @@ def query_on(state: StoreState, query: Query, let: Mapping[str, Any] | None, *la
 
 def count(state: StoreState, query: Query, view: View) -> Steps[int]:
     """The number of documents of the view that match."""
-    return sum((yield from _values(query_on(state, query, None, {"$count": "n"}).on_view(view), "n")))
+    return sum((yield from _values(query_on(state, query, None, {"$count": "n"}).on_view(view, converts=False), "n")))
 
 
 def distinct(state: StoreState, query: Query, path: str, view: View) -> Steps[list[Any]]:

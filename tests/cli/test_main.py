@@ -87,6 +87,7 @@ def test_missing_matplotlib_is_named_before_the_run(
         ("statu", "No such command 'statu'. Did you mean 'status'?"),
         ("-- put", "Missing argument 'KEY'."),
         ("get key --colour", "No such option: --colour"),
+        ("tune --spread on", "No such option: --spread; leave it out"),
         ("put neg -5", "No such option: -5; put `--` before a key or value that begins with - (see"),
         ("get key --timeout never", "Invalid value for '--timeout'"),
         ("mput a 1 b", "the last key 'b' has no value"),

@@ -115,7 +115,10 @@ def test_refused_declarations_are_all_listed(app: zkv.App, *, per_tenant: bool) 
 @pytest.mark.parametrize(
     ("declare", "error", "text"),
     [
-        (lambda app: app.collection("things", User, as_stored=True), TypeError, "as_stored"),
+        (lambda app: app.collection("things", User, as_stored=True), zkv.InvalidRequest, "nulls_distinct=False"),
+        (lambda _: zkv.AsyncApp("desk").collection("things", User, as_stored=True), zkv.InvalidRequest, "`raw`"),
+        (lambda app: app.client.documents("a").collection("b", User, as_stored=True), zkv.InvalidRequest, "`raw`"),
+        (lambda app: app.aio.client.documents("a").collection("b", User, as_stored=True), zkv.InvalidRequest, "`raw`"),
         (lambda app: app.collection("things", Crossed), zkv.InvalidRequest, "AliasChoices"),
         (lambda app: app.collection("things", OwnInit), zkv.InvalidRequest, "validate_by_name"),
     ],

@@ -301,6 +301,8 @@ def _usage_error(error: typer.TyperException, arguments: list[str]) -> str:
     command = COMMANDS.get(arguments[0]) if arguments else None
     if what.startswith("No such option") and command is not None and command.panel == _KEYS:
         what += "; put `--` before a key or value that begins with -"
+    if what.startswith("No such option: --spread") and arguments[0] == "tune":
+        return "No such option: --spread; leave it out, because it is always on"
     return what
 
 

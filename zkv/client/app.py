@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar,
 
 from zkv.client import runners
 from zkv.client.app_connections import AppConnection
-from zkv.client.arguments import Given, KeyFile
+from zkv.client.arguments import Given, KeyFile, refusing_as_stored
 from zkv.client.client import Client
 from zkv.client.lazy import AsyncLazyClient, LazyClient, addresses_of, connecting_like
 from zkv.client.memoize.memoized import Memoized, needs_options, result_codec
@@ -212,6 +212,7 @@ class App:
         times: "Times" = "exact",
         tag: str | None = None,
     ) -> "TypedCollection[T]": ...
+    @refusing_as_stored
     def collection(
         self,
         name: str,

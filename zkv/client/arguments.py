@@ -1,8 +1,9 @@
-"""Checks the addresses and timeouts that callers pass."""
+"""Checks the addresses, timeouts and options that callers pass."""
 
 import re
-from collections.abc import Iterable
-from typing import Final
+from collections.abc import Callable, Iterable
+from functools import wraps
+from typing import Any, Final, TypeVar, cast
 
 from zkv import limits
 from zkv.core.client.durations import Duration, seconds
@@ -11,6 +12,7 @@ from zkv.core.protocol.connection_string import FORM
 from zkv.errors import InvalidRequest
 from zkv.net.keys import KeyFile as KeyFile  # for the clients
 
+F = TypeVar("F", bound=Callable[..., Any])
 Given = str | Iterable[str]  # "HOST:PORT", several of them separated by commas, or several strings
 LOCAL_ADDRESS: Final = "127.0.0.1:7400"  # where `zkv up` listens
 _GATEWAY_URL: Final = re.compile(r"(https?|rediss?|mongodb)://")
@@ -59,6 +61,22 @@ def _address_error(address: str, reason: str, addresses: Iterable[str]) -> Inval
         if invalid_listen_address(completed) is None:
             return InvalidRequest(f"{what}: it has no {missing}", advice=f"add it, as in {completed}")
     return InvalidRequest(f"{what}: it {reason}")
+
+
+def refusing_as_stored(method: F) -> F:
+    """Let a method that opens a collection say what replaces `as_stored`. Only to delete it would change results."""
+
+    @wraps(method)
+    def checked(*args: Any, **options: Any) -> Any:
+        if "as_stored" in options:
+            advice = (
+                "remove it; if it was True, use `raw` for calls on the stored values, and give each unique index on one"
+                " optional field `nulls_distinct=False`, as the changelog shows under `as_stored`"
+            )
+            raise InvalidRequest("a collection has no option `as_stored`", advice=advice)
+        return method(*args, **options)
+
+    return cast(F, checked)
 
 
 def _strings(given: Iterable[str]) -> list[str]:

@@ -353,6 +353,10 @@ def test_expired_documents_are_hidden_also_before_the_index_is_built(app: zkv.Ap
         monkeypatch.setattr(time_of_day, name, _later(getattr(time_of_day, name), 20 * 60_000))
     assert rows(report) == [(id,) for id in logins.distinct("id")] == [(0,), (2,)]
 
+    texts = {3: "2020-01-01T00:00:00Z", 4: now.isoformat()}
+    stored.insert_many([{"_id": id, "total": 1, "made": text} for id, text in texts.items()])
+    assert rows(report) == [(0,), (2,), (4,)]
+
 
 def _later(read: Any, by_ms: int) -> Any:
     def read_ms(self: object) -> Any:

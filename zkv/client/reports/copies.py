@@ -131,4 +131,4 @@ class Copy:
     def _expires(self, table: Table, rows: Rows) -> Sequence[int | None] | None:
         collection = rows.part.collection
         awaited = [index for ttls in table.ttls for index in ttls.awaited(self._store._state, collection)]
-        return expiry_times(collection, rows.documents, awaited)
+        return expiry_times(collection, rows.documents, awaited, None if table.model is None else table.model.form)

@@ -2,6 +2,9 @@
 
 A document has expired if it is in a ready TTL index with a date that is at least `expireAfterSeconds` old. In an array,
 the earliest date counts. Other values never expire. A handle that declares a TTL index counts it before it is ready.
+
+Only stored values count. If a document has expired only in a caller's form, its deletion could lose what another model
+still reads, and no deleter would follow a caller that hid it. So that caller's query is refused.
 """
 
 from collections.abc import Callable, Sequence
@@ -13,9 +16,12 @@ from bson.datetime_ms import DatetimeMS
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.collation.icu_limits import on_indexed_texts
 from zkv.documents.collation.scopes import filter_in
+from zkv.documents.errors import Code, DocumentError
 from zkv.documents.query import compile_filter
-from zkv.documents.query.used_paths import filter_paths, united
+from zkv.documents.query.used_paths import Paths, filter_paths, united
+from zkv.documents.scalars.types import shown
 from zkv.documents.store.catalogue.due_records import dates_prefix, has_ttl, is_ttl, ttl_ms
+from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Index
@@ -59,8 +65,32 @@ class Expiry:
 
     def are_live(self, page: Sequence[Stored]) -> list[bool]:
         """Return for each document of a page whether it has not expired."""
-        paths = united([filter_paths(self.filter_of(index)) for index in self.indexes])
-        return [not self.has(document) for document in decoded_page(page, paths)]
+        return [not self.has(document) for document in decoded_page(page, self._paths)]
+
+    def has_in(self, form: Form | None, document: Document) -> bool:
+        """Whether a stored document has expired, as it is stored or in this form."""
+        if self.has(document):
+            return True
+        if form is None or (lens := form.lens(self._paths, True)).passes((document,)):
+            return False
+        try:
+            return self.has(lens.shown(document))
+        except DocumentError:  # it has no date to compare, such as a time without its zone; a migration reports that
+            return False
+
+    def require_live_in(self, form: Form | None, page: Sequence[Stored]) -> None:
+        """Raise DocumentError if one of these live documents has expired in the form."""
+        if form is None or form.lens(self._paths, True).passes(list(decoded_page(page, self._paths))):
+            return
+        for document in decoded_page(page, None):
+            if self.has_in(form, document):
+                what = f"the document with the _id {shown(document['_id'])} has expired only as its model reads it"
+                advice = "run `zkv migrate` to store those values and let it be deleted, or change it through `raw`"
+                raise DocumentError(f"{what}, by a default or a conversion; {advice}", Code.IllegalOperation)
+
+    @cached_property
+    def _paths(self) -> Paths:
+        return united([filter_paths(self.filter_of(index)) for index in self.indexes])
 
     def _last_ms(self, index: Index) -> int:
         return self._now_ms - ttl_ms(index)

@@ -1,6 +1,7 @@
 """Computes when stored documents expire, so that a copy can hide them at any later time (rule 111)."""
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from datetime import datetime
 from functools import partial
 
@@ -8,8 +9,11 @@ from bson.datetime_ms import DatetimeMS
 
 from zkv.documents.collation.icu_limits import on_indexed_texts
 from zkv.documents.collation.scopes import filter_in
+from zkv.documents.errors import DocumentError
 from zkv.documents.query import compile_filter
+from zkv.documents.query.used_paths import filter_paths, united
 from zkv.documents.store.catalogue.due_records import is_ttl, ttl_ms
+from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.values.order import milliseconds
@@ -17,20 +21,31 @@ from zkv.documents.values.paths import lookup
 
 
 def expiry_times(
-    collection: Collection, documents: Sequence[bytes], awaited: Sequence[Index] = ()
+    collection: Collection, documents: Sequence[bytes], awaited: Sequence[Index] = (), form: Form | None = None
 ) -> list[int | None] | None:
     """Return for each document the first millisecond at which `Expiry` hides it, or None if it never does.
 
-    The result is None if the collection has no TTL index, and none is `awaited`.
+    The result is None if the collection has no TTL index, and none is `awaited`. A copy loses nothing, so it also hides
+    a document that has expired only in the `form`.
     """
     indexes = [*filter(is_ttl, collection.ready_indexes), *awaited]
     if not indexes:
         return None
     rules = [(index.fields[0][0], ttl_ms(index), _test_of(index)) for index in indexes]
-    return [
-        min([ms + after for path, after, has in rules if has(one) for ms in _dates(one, path)], default=None)
-        for one in map(decode, documents)
-    ]
+    paths = united([filter_paths({**(index.partial_filter or {}), index.fields[0][0]: None}) for index in indexes])
+    lens = None if form is None else form.lens(paths, True)
+
+    def times(one: Document) -> list[int]:
+        return [ms + after for path, after, has in rules if has(one) for ms in _dates(one, path)]
+
+    def first(stored: Document) -> int | None:
+        found = times(stored)
+        if lens is not None and not lens.passes((stored,)):
+            with suppress(DocumentError):  # a report that reads that value fails
+                found += times(lens.shown(stored))
+        return min(found, default=None)
+
+    return [first(one) for one in map(decode, documents)]
 
 
 def _dates(document: Document, path: str) -> list[int]:

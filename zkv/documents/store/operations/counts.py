@@ -140,9 +140,9 @@ def _total(state: StoreState, namespace: Namespace) -> Steps[int | None]:
 def _live_total(state: StoreState, opened: OpenCollection) -> Steps[int | None]:
     expiry = yield from read_expiry(state, opened.collection)
 
-    def read() -> Steps[int]:
+    def read() -> Steps[int | None]:
         expired = yield from expired_ids(state, opened, expiry)
-        return (yield from _sum_of_counts(state, opened)) - len(expired)
+        return None if expired is None else (yield from _sum_of_counts(state, opened)) - len(expired)
 
     return (yield from at_one_moment(state, opened, read)) if expiry.has_entries else None
 

@@ -10,6 +10,7 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query.sort import TIES
 from zkv.documents.query.used_paths import Paths, sort_paths
+from zkv.documents.store.catalogue.expiry import Expiry
 from zkv.documents.store.catalogue.forms import Cause, Deviation, Form, WantedGuard, encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
@@ -31,6 +32,7 @@ from zkv.documents.store.reading.added_requests import with_guards
 from zkv.documents.store.reading.query import Query
 from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.store.reading.read_consistency import Guarded
+from zkv.documents.store.sources.bare_ids import BareId
 from zkv.documents.store.sources.dropped_collection_checks import NeedsOtherPlan, OpenCollection
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.store.sources.text_searches import with_text_id
@@ -215,6 +217,17 @@ class FormMatches(Matches):
                 if self._progress is not None:
                     self._progress.resume()
         return super()._page(wanted)
+
+    def _filtered_page(self, wanted: int) -> Steps[Sequence[Stored]]:
+        steps = super()._filtered_page(wanted)
+        return steps if self.expiry is None else self._unless_expired(self.expiry, steps)
+
+    def _unless_expired(self, expiry: Expiry, steps: Steps[Sequence[Stored]]) -> Steps[Sequence[Stored]]:
+        """Raise DocumentError if a match has expired only in the form. Beside bare ids, guards have excluded that."""
+        page = yield from steps
+        if not self._query.needs_only_ids or not any(type(one) is BareId for one in page):
+            expiry.require_live_in(self._form, page)
+        return page
 
     def _guarded(
         self, collection: Collection, risks: Sequence[Risks], steps: Steps[T], is_checked: Callable[[], bool] | None

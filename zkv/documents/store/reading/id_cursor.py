@@ -1,17 +1,17 @@
 """The shortcut for a query by `_id`. That is the most frequent query, so it usually takes one read and no plan."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
 from zkv.core.client.request import KeyRequest
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store.catalogue.catalogue import is_current
-from zkv.documents.store.catalogue.expiry import Expiry, can_expire, read_expiry
+from zkv.documents.store.catalogue.expiry import can_expire, read_expiry
 from zkv.documents.store.catalogue.forms import encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import requests
-from zkv.documents.store.layout.bson_codec import decode, encode
+from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.exact_bson import exact_document
 from zkv.documents.store.layout.keys import INDEXES
@@ -21,7 +21,7 @@ from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, FindCursor, Projection
 from zkv.documents.store.reading.form_matches import matches_of
 from zkv.documents.store.reading.intercepted_requests import with_answers
-from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection, read_checked
 from zkv.documents.store.sources.large_documents import complete_some, read_documents
 from zkv.documents.store.sources.text_searches import with_text_id
@@ -73,7 +73,7 @@ class IdCursor:
         if opened.collection.folds_id(self._encoded_id):
             is_unique = not any(index.is_approximate for index in opened.collection.indexes)
             query = self._query._replace(limit=1) if is_unique else self._query
-            cursor = FindCursor(Matches(self._state, self._namespace, query), self._project)
+            cursor = FindCursor(matches_of(self._state, self._namespace, query), self._project)
             self._rest = None if is_unique else cursor
             return (yield from cursor.next_batch(count, byte_limit))
         expiry = None
@@ -88,9 +88,10 @@ class IdCursor:
             if form.reads_text_ids and opened.collection.may_have_text_id:
                 ids = [required_id(self._query.filter)]
                 found = self._limited((yield from with_text_id(form, opened.collection, ids, self._state.run_all)))
-        if expiry is not None and any(expiry.has(decode(content)) for content in found):
+        if expiry is not None and any(expiry.has_in(form, decode(content)) for content in found):
             has_twins = form is not None and (form.ids_need_plan or form.reads_text_ids)
-            return (yield from self._by_plan(count, byte_limit)) if has_twins else []
+            is_absent = not has_twins and expiry.has(decode(found[0]))
+            return [] if is_absent else (yield from self._by_plan(count, byte_limit))
         if self._project is None or not found:
             return found
         if self._state.reads is not None:
@@ -140,7 +141,7 @@ class IdRead:
     """The one `request` of a query by `_id`: it reads the document's row and the index row of its bucket.
 
     The caller sees the encoded `others` as the same `_id`. The request also reads them if that adds no request.
-    None says that it sees no text as this `_id`. `checked_batch` returns no document that `expiry` has.
+    None says that it sees no text as this `_id`. `checked_batch` returns no document that `is_expired`.
     """
 
     def __init__(
@@ -149,9 +150,9 @@ class IdRead:
         collection: Collection,
         encoded_id: bytes,
         others: Sequence[bytes] | None = None,
-        expiry: Expiry | None = None,
+        is_expired: Callable[[Document], bool] | None = None,
     ) -> None:
-        self._expiry = expiry
+        self._is_expired = is_expired
         self._state = state
         self._collection = collection
         self.bucket = bucket = collection.bucket(encoded_id)
@@ -175,7 +176,7 @@ class IdRead:
         if rows[self.key] is None and (self._collection.has_roots or self._others is not None):
             return None
         batch = self.whole_batch(rows) if is_current(self._collection, self.bucket, rows[self.index_key]) else None
-        if self._expiry is not None and batch and self._expiry.has(decode(batch[0])):
+        if self._is_expired is not None and batch and self._is_expired(decode(batch[0])):
             return None
         if self._state.catalogue.tenancy.tenant is not None and batch is not None:
             self._state.catalogue.tenancy.confirm(self._collection)

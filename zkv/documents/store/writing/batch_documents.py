@@ -113,6 +113,8 @@ class BatchDocuments:
             raise Unread
         if found is not None:  # any match will do, so the other rows do not matter
             conditions[:] = rows.unchanged(rows.key_of(found.encoded_id))
+            if self._expiry is not None:
+                self._expiry.require_live_in(write.form, [found])
         effect = write.effect_on(self._state, found, search.filter)
         if (
             write.shape is None

@@ -125,6 +125,8 @@ class DocumentsById:
             if found is None and not self._has_searched and collection.may_have_text_id:
                 return None
             stored = stored or next(iter(self._others), None)
+        if self._expiry is not None and found is not None:
+            self._expiry.require_live_in(query.form, [found])
         effect = write.effect_on(self._state, found, matches)
         if found is None and stored is not None and effect.after is not None:
             raise duplicate(collection, document_key(collection, stored.bucket, write.target), effect.after.document)

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
 from functools import cache, partial, update_wrapper, wraps
-from hashlib import sha256
+from hashlib import blake2b, sha256
 from itertools import product
 from pathlib import Path, PurePosixPath, PureWindowsPath
 from typing import Any, NamedTuple
@@ -21,6 +21,7 @@ from bson import ObjectId
 from pydantic import BaseModel, validate_call
 
 import zkv
+from zkv.client.memoize.group_keys import GroupKeys
 from zkv.client.memoize.keys import CallKeys
 
 
@@ -184,6 +185,12 @@ def test_keys_of_ordinary_calls_stay_the_same_in_later_releases() -> None:
     functions = [CallKeys(search, None), CallKeys(decorated, None), CallKeys(partial(search, size=3), "named")]
     keys = b"".join(one.of_call((), {"text": value})[0] for one in functions for value in values)
     assert sha256(keys).hexdigest()[:16] == "225a3f699510638c"
+
+
+def test_keys_of_groups_stay_the_same_in_later_releases() -> None:
+    groups = GroupKeys(CallKeys(search, "search"), "text")
+    digest = blake2b(b"text='a'", digest_size=20).hexdigest().encode()
+    assert (groups.of_all(), groups.of_group("a")) == (b"search#", b"search#" + digest)
 
 
 def module_with(source: str) -> dict[str, Any]:

@@ -74,6 +74,71 @@ def test_first_miss_records_the_group(node: Cluster, client: zkv.Client, name: s
     assert asyncio.run(as_old_release()) == [2, 2, 3]
 
 
+def invalidate(app: zkv.App, function: Any, how: str) -> None:
+    def drop(one: Any) -> None:
+        return one.invalidate_all() if "all" in how else one.invalidate_group("acme")
+
+    return app.transact(lambda txn: drop(function.within(txn))) if "within" in how else drop(function)
+
+
+@pytest.mark.parametrize("how", ["group", "all", "group within", "all within", "group after a miss"])
+@pytest.mark.parametrize("place", ["app", "tenant", "hash", "range"])
+@pytest.mark.parametrize("group", [None, "page"])
+def test_new_group_reaches_earlier_results(client: zkv.Client, name: str, group: Any, place: str, how: str) -> None:
+    runs, app = count(1), client.app(name)
+    owner: Any = app
+    options = {"per_tenant": True} if place == "tenant" else {}
+    if place in ("hash", "range"):
+        client.create_table(name, place, shards=2 if place == "hash" else 1)
+        owner = client.table(name, codec=int)
+    old, new = listing(owner, runs, group=group, **options), listing(owner, runs, group="seller", **options)
+    app.tenants.create("one")
+    with app.tenant("one"):
+        first = old("acme", 1)
+        kept = new("globex", 1) if "miss" in how else None
+        invalidate(app, new, how)
+        assert first < (second := old("acme", 1)) == old("acme", 1)
+        invalidate(app, new, how)
+        assert old("acme", 1) > second
+        assert kept in (None, new("globex", 1))
+
+
+def test_new_group_reaches_a_running_computation(client: zkv.Client, name: str) -> None:
+    def compute(seller: str, page: int) -> int:
+        if (run := next(runs)) == 1:
+            new.invalidate_group("acme")
+        return run
+
+    runs = count(1)
+    new = listing(client.app(name), runs, group="seller")
+    old = client.app(name).memoize(ttl_s=600, name="listing")(compute)
+    assert [old("acme", 1), old("acme", 1)] == [1, 2]
+
+
+def test_group_reaches_the_results_from_while_its_record_was_evicted(client: zkv.Client, name: str) -> None:
+    runs = count(1)
+    old, new = listing(client.app(name), runs), listing(client.app(name), runs, group="seller")
+    new.invalidate_group("acme")
+    client.delete(new._groups.groupings.key, table=apps.TABLE)
+    assert old("acme", 1) == 1
+    new.invalidate_group("acme")
+    assert old("acme", 1) == 2
+
+
+def test_asyncio_invalidation_reaches_earlier_results(node: Cluster, client: zkv.Client, name: str) -> None:
+    async def compute(seller: str, page: int) -> int:
+        return 0
+
+    async def as_new_release() -> None:
+        async with await zkv.connect_async(node.address) as own:
+            await own.app(name).memoize(ttl_s=600, name="listing", group="seller")(compute).invalidate_group("acme")
+
+    old = listing(client.app(name), count(1))
+    assert old("acme", 1) == 1
+    asyncio.run(as_new_release())
+    assert old("acme", 1) == 2
+
+
 def test_release_without_the_parameter_follows_the_group_of_all(client: zkv.Client, name: str) -> None:
     runs = count(1)
     new = listing(client.app(name), runs, group="seller")
@@ -86,7 +151,8 @@ def test_release_without_the_parameter_follows_the_group_of_all(client: zkv.Clie
 @pytest.mark.parametrize(("group", "left"), [(None, []), ("page", [b",page"])])
 def test_only_pruning_forgets_a_group(client: zkv.Client, name: str, group: Any, left: list[bytes]) -> None:
     def rows() -> list[bytes]:
-        return [value for _, value in client.scan(prefix=apps.results_prefix(name), table=apps.TABLE)]
+        found = client.scan(prefix=apps.results_prefix(name), table=apps.TABLE)
+        return [value for key, value in found if b"#swept" not in key]
 
     listing(client.app(name), count(), group="seller")("acme", 1)
     listing(app := client.app(name), count(), group=group)

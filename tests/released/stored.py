@@ -200,7 +200,7 @@ def redis_keys(database: redis.Redis) -> list[tuple[bytes, object, bool]]:
 def describe(cluster: Cluster, clients: Clients, data_format: int) -> dict[str, str]:
     """A digest of each part of the data that the archive of this format has, and of what going on with it gives."""
     found = read(cluster, clients, data_format)
-    found |= continue_format_7(cluster, clients, has_labels=False) if data_format >= 7 else {}
+    found |= continue_format_7(cluster, clients) if data_format >= 7 else {}
     return digests(found)
 
 

@@ -237,14 +237,14 @@ CONTINUED = {
 }
 
 
-def continue_format_7(cluster: Cluster, clients: Clients, *, has_labels: bool = True) -> dict[str, object]:
+def continue_format_7(cluster: Cluster, clients: Clients) -> dict[str, object]:
     """This changes the stored state, so a new archive records CONTINUED instead."""
     shop, readings = Bakery(clients.native, "computed again"), clients.mongo.meters.readings
     command(cluster, "queues", "requeue", "tasks:default", "--app", "bakery", "--all")
     run_jobs(shop.app)
-    if not has_labels:
-        for tenant in ("ada", "bob"):
-            Bakery(clients.native, "stored").menu(tenant, 2)
+    shop.menu.invalidate_group("nobody")  # it drops the results whose stamps do not show their groups
+    for tenant in ("ada", "bob"):
+        Bakery(clients.native, "stored").menu(tenant, 2)
     shop.menu.invalidate_group("ada")
     readings.update_one({"_id": 24}, {"$set": {"site.tenant": "moved again"}})
 

@@ -10,7 +10,6 @@ import pytest
 
 from tests.growth.cluster import CountedCluster, pass_time
 from tests.growth.meters import ROWS
-from zkv.core.apps.memoize.groupings import is_grouping_key
 from zkv.core.formats import apps
 from zkv.lab.links import HostLink
 
@@ -68,7 +67,7 @@ def test_invalidating_100_000_results_is_one_write(cluster: CountedCluster) -> N
         await pass_time(5)
 
     async def invalidate() -> None:
-        assert await site.cost(site.page.invalidate_group("acme")) == (1, 1)
+        assert await site.cost(site.page.invalidate_group("acme")) == (2, 1)
 
     async def check() -> None:
         assert {await site.page("acme", number) for number in sample} == {1}
@@ -172,7 +171,10 @@ def test_generations_outlast_their_results_and_then_expire(cluster: CountedClust
             assert site.computed == number + 1
         await site.page.invalidate_group("unused")
         await pass_time(10)
-        assert [is_grouping_key(key) async for key, _ in site.client.scan(table=apps.TABLE)] == [True]
+        assert [key.partition(b"#")[2] async for key, _ in site.client.scan(table=apps.TABLE)] == [
+            b"groups/",
+            b"swept/",
+        ]
 
     site = Site(cluster, ttl_s=2)
     cluster.run(main())

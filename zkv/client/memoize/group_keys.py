@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 
 from zkv.client.memoize.keys import CallKeys
-from zkv.core.apps.memoize.groupings import KEY_SUFFIX, Grouping, Groupings
+from zkv.core.apps.memoize.groupings import KEY_SUFFIX, Grouping, Groupings, mark_of
 from zkv.core.apps.memoize.sources import Keys
 from zkv.errors import InvalidRequest
 
@@ -44,6 +44,13 @@ class GroupKeys:
                 if group not in keys:
                     keys += (group,)
         return keys
+
+    def marks_of_call(self, args: tuple[object, ...], kwargs: Mapping[str, object], grouping: Grouping) -> list[bytes]:
+        """Return the mark for each key that `of_call` gives. Only a miss needs them."""
+        marks = {self._whole[0]: mark_of("")} if grouping else {}
+        for name in grouping[1:]:
+            marks |= {self._of_value(name, value): mark_of(name) for value in self._calls.values_of(name, args, kwargs)}
+        return list(marks.values())
 
     def of_group(self, value: object) -> bytes:
         """Return the key of a group's generation. Raises InvalidRequest if no parameter forms groups."""

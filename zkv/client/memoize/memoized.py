@@ -4,7 +4,7 @@ import inspect
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import cache, lru_cache, update_wrapper, wraps
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeAlias, TypeVar, cast
 
 from zkv.client.locks.blocking import lock_owner
 from zkv.client.memoize.enclosing import ENCLOSING, computing, may_claim, report_failure, report_result
@@ -17,12 +17,13 @@ from zkv.client.shared_methods import twin_of
 from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.core.apps.memoize.deletion import drop_results
 from zkv.core.apps.memoize.entry import Hit, MemoEntry, MemoPolicy, derived_in, hit_in, is_taken
-from zkv.core.apps.memoize.groupings import Grouping, Groupings
+from zkv.core.apps.memoize.groupings import Grouping, Groupings, sweep
 from zkv.core.apps.memoize.groups import GroupedEntry, current_hit, stamp_in
 from zkv.core.apps.memoize.sources import UNREADABLE, Keys, read_rows
 from zkv.core.apps.tenants.tenant import Outdated, Tenant
 from zkv.core.client import operations as ops
 from zkv.core.client.codecs.value_codec import AnyCodec, codec_for
+from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.tables import TableCodec
 from zkv.core.client.transactions.transaction import commit_request
@@ -38,6 +39,8 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 R = TypeVar("R")
+_Args: TypeAlias = tuple[object, ...]
+_Kwargs: TypeAlias = dict[str, object]
 
 
 class _Client(Protocol):
@@ -66,11 +69,23 @@ class MemoizedTransaction(Generic[P]):
 
     def invalidate_group(self, value: object) -> None:
         """Drop the results of this group at the commit. See `Memoized.invalidate_group`."""
-        self._delete(self._groups.of_group(value))
+        self._delete_generation(self._groups.of_group(value))
 
     def invalidate_all(self) -> None:
         """Drop all results of the function at the commit. Raises InvalidRequest without the option `group`."""
-        self._delete(self._groups.of_all())
+        self._delete_generation(self._groups.of_all())
+
+    def _delete_generation(self, key: bytes) -> None:
+        self._delete(key)
+        use = b"%d %d" % (id(self._groups), self._place())  # a transaction sweeps each function once
+        self._txn._buffer.write_timed(self._table, use, self._sweep, lambda *_: (), name=use, subject=None)
+
+    def _place(self) -> int:
+        return 0
+
+    def _sweep(self) -> Steps[None]:
+        own = self._groups.groupings
+        return sweep(self._table, own.key, own.declared, must_record=True)
 
     def _delete(self, *keys: bytes) -> None:
         for key in keys:
@@ -114,13 +129,19 @@ class _Function(Generic[P, R]):
         return joined
 
     def _drop_all(self) -> Steps[None]:
-        refuse_plain_write(self._client.ask)
         if self._groups.of_function:
-            yield ops.delete(self._groups.of_all(), table=self._codec.name)
+            yield from self._drop_generation(self._groups.of_all())
         else:
+            refuse_plain_write(self._client.ask)
             yield from drop_results(self._codec.name, self._keys.prefix, lambda key, _: self._keys.is_of_call(key))
 
-    def _keys_of(self, args: tuple[object, ...], kwargs: dict[str, object], grouping: Grouping) -> tuple[Keys, Keys]:
+    def _drop_generation(self, key: bytes) -> Steps[None]:
+        refuse_plain_write(self._client.ask)
+        table, own = self._codec.name, self._groups.groupings
+        steps: list[Steps[Any]] = [result_of(ops.delete(key, table=table)), sweep(table, own.key, own.declared)]
+        yield from concurrently(steps)
+
+    def _keys_of(self, args: _Args, kwargs: _Kwargs, grouping: Grouping) -> tuple[Keys, Keys]:
         """Return the keys of a call, and those of its groups."""
         return self._keys.of_call(args, kwargs), self._groups.of_call(args, kwargs, grouping) if grouping else ()
 
@@ -174,7 +195,7 @@ class Memoized(_Function[P, R]):
                 entry = self._found(own, groups, read := self._read(own, groups), form, taken)
                 if not (entry is None or isinstance(entry, MemoEntry)):
                     return entry.value
-                if entry is not None and (hit := self._later_hit(entry, groupings, was_absent=read is None)):
+                if entry is not None and (hit := self._later_hit(entry, groupings, args, kwargs, read)):
                     return hit.value
                 if entry is not None and not entry.is_taken:
                     break
@@ -206,7 +227,7 @@ class Memoized(_Function[P, R]):
 
         This is one write. Raises InvalidRequest if the option `group` names no parameter.
         """
-        self._client.delete(self._groups.of_group(value), table=self._codec.name)
+        run(self._client.ask, self._drop_generation(self._groups.of_group(value)))
 
     def invalidate_all(self, *, all_tenants: bool | None = None) -> None:
         """Drop all results of the function. With the option `group` this is one write, and otherwise a scan.
@@ -216,18 +237,18 @@ class Memoized(_Function[P, R]):
         """
         run(self._client.ask, self._drop_all())
 
-    def _later_hit(self, entry: MemoEntry[R], groupings: Groupings, *, was_absent: bool) -> Hit[R] | None:
+    def _later_hit(
+        self, entry: MemoEntry[R], groupings: Groupings, args: _Args, kwargs: _Kwargs, read: object
+    ) -> Hit[R] | None:
         """Return a derived result that is current, or that of another caller. The read cache can serve the first."""
         client, hit, entry.groupings = self._client, None, groupings
         if (derived := entry.derived) is not None:
             with suppress(*UNREADABLE):
                 hit = entry.derived_hit(derived, [client._prepared_read(one) for one in derived.reads()])
-        if (
-            hit is None
-            and may_claim(entry)
-            and (hit := run(client.ask, entry.find(lock_owner(), was_absent=was_absent)))
-        ):
-            report_result(entry, client.ask)
+        if hit is None and may_claim(entry):
+            entry.marks = self._groups.marks_of_call(args, kwargs, groupings.followed)
+            if hit := run(client.ask, entry.find(lock_owner(), was_absent=read is None)):
+                report_result(entry, client.ask)
         return hit
 
 
@@ -244,7 +265,7 @@ class AsyncMemoized(_Function[P, R]):
                 entry = self._found(own, groups, read := await self._read(own, groups), form, taken)
                 if not (entry is None or isinstance(entry, MemoEntry)):
                     return entry.value
-                if entry is not None and (hit := await self._later_hit(entry, groupings, was_absent=read is None)):
+                if entry is not None and (hit := await self._later_hit(entry, groupings, args, kwargs, read)):
                     return hit.value
                 if entry is not None and not entry.is_taken:
                     break
@@ -265,18 +286,22 @@ class AsyncMemoized(_Function[P, R]):
         await (client.ask(ops.mdelete(keys, table=table)) if keys[1:] else client.delete(keys[0], table=table))
 
     async def invalidate_group(self, value: object) -> None:
-        await self._client.delete(self._groups.of_group(value), table=self._codec.name)
+        await run_async(self._client.ask, self._drop_generation(self._groups.of_group(value)))
 
     async def invalidate_all(self, *, all_tenants: bool | None = None) -> None:
         await run_async(self._client.ask, self._drop_all())
 
-    async def _later_hit(self, entry: MemoEntry[R], groupings: Groupings, *, was_absent: bool) -> Hit[R] | None:
+    async def _later_hit(
+        self, entry: MemoEntry[R], groupings: Groupings, args: _Args, kwargs: _Kwargs, read: object
+    ) -> Hit[R] | None:
         client, hit, entry.groupings = self._client, None, groupings
         if (derived := entry.derived) is not None:
             with suppress(*UNREADABLE):
                 hit = entry.derived_hit(derived, [await client._prepared_read(one) for one in derived.reads()])
-        if hit is None and may_claim(entry) and (hit := await self._find(entry, was_absent=was_absent)):
-            report_result(entry, client.ask)
+        if hit is None and may_claim(entry):
+            entry.marks = self._groups.marks_of_call(args, kwargs, groupings.followed)
+            if hit := await self._find(entry, was_absent=read is None):
+                report_result(entry, client.ask)
         return hit
 
     def _find(self, entry: MemoEntry[R], *, was_absent: bool) -> Awaitable[Hit[R] | None]:

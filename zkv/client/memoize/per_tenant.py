@@ -86,6 +86,12 @@ class _InTransaction(MemoizedTransaction[P], Generic[P]):
     def _delete(self, *keys: bytes) -> None:
         self._results.delete_at_commit(self._txn._buffer, keys)
 
+    def _place(self) -> int:
+        return id(self._results.tenant)
+
+    def _sweep(self) -> Steps[None]:
+        return self._results.sweep_before_commit(self._txn._buffer, self._groups.groupings)
+
 
 class _PerTenant(_Function[P, R]):
     """The base of both kinds of function."""
@@ -112,7 +118,7 @@ class _PerTenant(_Function[P, R]):
         return self._current().delete(tuple(self._keys.to_invalidate(args, kwargs)))
 
     def _invalidate_group(self, value: object) -> Steps[None]:
-        return self._current().delete((self._groups.of_group(value),))
+        return self._current().delete_generation(self._groups.of_group(value), self._groups.groupings)
 
     def _invalidate_all(self, *, all_tenants: bool | None = None) -> Steps[None]:
         app = self._keys.app
@@ -127,7 +133,7 @@ class _PerTenant(_Function[P, R]):
 
     def _invalidate_all_in(self, results: TenantResults) -> Steps[None]:
         if self._groups.of_function:
-            return results.delete(self._groups.of_function)
+            return results.delete_generation(self._groups.of_all(), self._groups.groupings)
         return results.delete_all(self._keys.prefix, self._keys.is_of_call)
 
 

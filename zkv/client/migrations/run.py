@@ -15,8 +15,10 @@ from zkv.client.tasks.definitions import AppTasks
 from zkv.client.tenants.context import TenantName, name_text
 from zkv.client.transactions.plain_writes import refuse_plain_write
 from zkv.core.apps.memoize.deletion import drop_results_of_app
-from zkv.core.apps.memoize.groupings import record_groupings
+from zkv.core.apps.memoize.groupings import record_groupings, sweep
+from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.steps import Steps
+from zkv.core.formats import apps
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.collection import Namespace
 
@@ -61,6 +63,8 @@ def migrate(
     if report.tenants and not check:  # shared results can be computed from the documents of tenants
         yield from of_tenants.drop_results()
         yield from drop_results_of_app(app)
+    if not check:  # few results are left to scan, so this spares the next invalidation a long sweep
+        yield from concurrently([sweep(apps.TABLE, key, one) for key, one in declared.groupings.items()])
     yield from migrate_queues(tasks, report, of_tenants.names, prune=prune, with_shared=tenant is None)
     return report
 

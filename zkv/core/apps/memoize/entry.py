@@ -19,7 +19,7 @@ from math import inf
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from zkv import limits
-from zkv.core.apps.memoize.groupings import Grouping, Groupings, agreed_grouping
+from zkv.core.apps.memoize.groupings import Grouping, Groupings, agreed_grouping, sweep
 from zkv.core.apps.memoize.sources import (
     UNREADABLE,
     Derived,
@@ -122,6 +122,7 @@ class MemoEntry(LockState, Generic[T]):
         self.refusal: ZkvError | None = None  # why the claim or the result was not stored
         self.is_taken = False
         self.groupings: Groupings | None = None
+        self.marks: Sequence[bytes] = ()  # of the call's groups, in the order of their keys
         self.regrouped: Grouping | None = None  # the call must begin again, and follow this grouping
         self.send_result: Callable[[KeyRequest[int]], Steps[int]] = result_of  # it gives the version, or 0
         self.tenant_key = b""  # of the tenant row that each call reads anyway, and that needs to be no source
@@ -212,7 +213,10 @@ class MemoEntry(LockState, Generic[T]):
     def _confirm_grouping(self, own: Groupings) -> Steps[None]:
         """Keep the claim only if the call has followed the recorded grouping."""
         try:
-            agreed = yield from agreed_grouping(self._table, own.key, own.declared)
+            agreed, is_new = yield from agreed_grouping(self._table, own.key, own.declared)
+            if is_new and not self.tenant_key:  # a new function has no results yet, so no later sweep is cheaper
+                with suppress(ZkvError):
+                    yield from sweep(self._table, own.key, agreed)
             if agreed == own.followed:
                 return
             self.regrouped = agreed

@@ -17,6 +17,7 @@ of another call. Its token is then a digest of its version and value, so it also
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import zip_longest
 from math import inf
 from typing import TypeVar
 
@@ -102,7 +103,8 @@ class GroupedEntry(MemoEntry[T]):
     def _read(self, owner: bytes) -> Steps[Row | None]:
         rows = (yield from result_of(read_rows(self._table, self._keys))) if self._reads else self._first_rows
         self._reads += 1
-        self._generations = [self._generation(key, rows[key], owner) for key in self._keys[1:]]
+        marked = zip_longest(self._keys[1:], self.marks, fillvalue=b"")
+        self._generations = [self._generation(key, rows[key], owner, mark) for key, mark in marked]
         self._stamp = b"".join([one.token for one in self._generations])
         stored = rows[self.name]
         return None if stored is None else unpack_row_with_ttl(stored)[0]
@@ -110,11 +112,11 @@ class GroupedEntry(MemoEntry[T]):
     def _generation_sources(self) -> Sources:
         return {(self._table, one.key): one.token for one in self._generations}
 
-    def _generation(self, key: bytes, stored: bytes | None, owner: bytes) -> _Generation:
+    def _generation(self, key: bytes, stored: bytes | None, owner: bytes, mark: bytes) -> _Generation:
         row, left_ms = (None, 0) if stored is None else unpack_row_with_ttl(stored)
         if row is None or (token := _token_in(row)) is None:
             proposed = token_of(b"%d %b %b" % (self._reads, owner, key))
-            return _Generation(key, proposed, replaces=row.version if row else None)
+            return _Generation(key, mark + proposed[len(mark) :], replaces=row.version if row else None)
         may_extend = key != self._taken and is_token(row.value)  # a result must not outlast its TTL
         return _Generation(key, token, row.version, self._clock() + (left_ms or 0) if may_extend else inf)
 

@@ -6,9 +6,11 @@ deleted together with the tenant row (rule 109). Claims and generations hold no 
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TypeVar
 
 from zkv.core.apps.memoize.deletion import drop_results
+from zkv.core.apps.memoize.groupings import Groupings, sweep
 from zkv.core.apps.memoize.sources import Keys, StoredRows
 from zkv.core.apps.tenants import directory
 from zkv.core.apps.tenants.tenant import Found, KnownTenants, Outdated, Tenant
@@ -70,6 +72,17 @@ class TenantResults:
         yield from self._between_reads(
             lambda now: result_of(ops.mdelete([self.key(now, key) for key in keys], table=apps.TABLE))
         )
+
+    def delete_generation(self, key: bytes, own: Groupings) -> Steps[None]:
+        """Delete a generation, and the results that lack its group. Raises NoSuchTenant."""
+        yield from self.delete((key,))
+        found = self.cached() or (yield from self.read())  # it has the id that the deletion has bound
+        yield from sweep(apps.TABLE, own.key, own.declared, partial(self.key, found))
+
+    def sweep_before_commit(self, transaction: TransactionBuffer, own: Groupings) -> Steps[None]:
+        """Delete the results that lack a group, in the tenant that the transaction finds."""
+        found = yield from self.tenant.within(self._known, transaction)
+        yield from sweep(apps.TABLE, own.key, own.declared, partial(self.key, found), must_record=True)
 
     def delete_at_commit(self, transaction: TransactionBuffer, keys: Keys) -> None:
         """Let a transaction delete rows. It finds the tenant at its commit, so this sends nothing."""

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
 from functools import cache, partial, update_wrapper, wraps
-from hashlib import blake2b, sha256
+from hashlib import sha256
 from itertools import product
 from pathlib import Path, PurePosixPath, PureWindowsPath
 from typing import Any, NamedTuple
@@ -189,7 +189,7 @@ def test_keys_of_ordinary_calls_stay_the_same_in_later_releases() -> None:
 
 def test_keys_of_groups_stay_the_same_in_later_releases() -> None:
     groups = GroupKeys(CallKeys(search, "search"), "text")
-    digest = blake2b(b"text='a'", digest_size=20).hexdigest().encode()
+    digest = b"6dd6ab501b286090643b6445bde9098f06d4f9c2"
     assert (groups.of_all(), groups.of_group("a")) == (b"search#", b"search#" + digest)
 
 
@@ -213,17 +213,13 @@ def test_decorators_above_and_below_memoize_keep_the_key() -> None:
         "for n in (7, 19):\n @memoize\n @(lambda f: wrappers(f, n)['tagging'])\n def page(): ...",
         "@memoize\ndef page(): return 1\n@memoize\ndef page(): return 2",
         "@memoize\n@logged\n@memoize\ndef page(): ...",
+        "def page(): ...\nmemoize(logged(page))",
+        "import tenacity\ndef app():\n @memoize\n @tenacity.retry\n def page(): ...\napp()",
     ],
 )
 def test_callable_that_its_name_does_not_identify_is_refused(source: str) -> None:
     with pytest.raises(zkv.InvalidRequest, match="give memoize a `name`"):
         module_with(source)
-
-
-def test_wrapper_with_unknown_state_gets_a_warning(caplog: pytest.LogCaptureFixture) -> None:
-    module_with("def page(): ...\nmemoize(logged(page))")
-    assert "leave out the state" in caplog.text
-    module_with("import tenacity\ndef app():\n @memoize\n @tenacity.retry\n def page(): ...\napp(), app()")
 
 
 def spellings(values: dict[str, object], defaults: dict[str, object]) -> list[Any]:

@@ -6,9 +6,7 @@ from itertools import count
 from typing import Any
 from unittest.mock import Mock
 
-import pydantic
 import pytest
-import tenacity
 
 import zkv
 from zkv.testing import Cluster
@@ -110,36 +108,6 @@ def test_wrapper_can_supply_an_argument_after_those_that_it_names(app: Any) -> N
     assert page(object(), 7) == first
     page.invalidate(None, item=7)
     assert page(object(), 7) != first
-
-
-def test_retrying_wrappers_share_no_result(app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    def rate() -> int:
-        raise ConnectionError
-
-    def falling_back(value: int) -> Any:
-        retry = tenacity.retry(stop=tenacity.stop_after_attempt(1), retry_error_callback=lambda _: value)
-        return app.memoize(ttl_s=600)(retry(rate))
-
-    assert [falling_back(1)(), falling_back(2)()] == [1, 2]
-    for value in (3, 4):
-        monkeypatch.setattr("zkv.client.memoize.names._WRAPPERS", {})  # as in a new process
-        assert falling_back(value)() == value
-
-
-def test_app_with_a_stateful_wrapper_is_created_twice(app: Any) -> None:
-    def create_app() -> Any:
-        @app.memoize(ttl_s=600)
-        @pydantic.validate_call
-        def page() -> int:
-            return next(RUNS)
-
-        return page
-
-    one, other = create_app(), create_app()
-    first = other()
-    assert other() == first
-    one.invalidate()
-    assert other() != first
 
 
 def test_invalidation_of_several_keys_survives_a_conflict(app: Any, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,8 +1,7 @@
 """Names a memoized function, so that no callable with other results has the same name.
 
 The name of a `def` belongs to what its module defines under that name, decorators included. Any other wrapper of that
-function gets a digest of its own name and of the values that it captures. If these have no stable text, such wrappers
-share their keys and invalidations, and labels keep their results apart.
+function gets a digest of its own name and of the values that it captures. It is refused if these have no stable text.
 
 Many programs have a main module of one name. So the label of a function in such a module covers the module's source.
 """
@@ -10,7 +9,6 @@ Many programs have a main module of one name. So the label of a function in such
 import inspect
 import linecache
 import logging
-from contextlib import suppress
 from functools import WRAPPER_ASSIGNMENTS, partial
 from hashlib import blake2b
 from types import CodeType, FunctionType, ModuleType, SimpleNamespace
@@ -31,7 +29,6 @@ from zkv.core.client.codecs.validation import reachable
 from zkv.errors import InvalidRequest
 
 _OWNERS: Final[dict[str, tuple[Any, object]]] = {}  # by name: the callable, and the `__spec__` that its module had
-_WRAPPERS: Final[dict[str, int]] = {}  # by name and visible state: how many this process has memoized
 _MODULES: Final[dict[str, str]] = {}  # by file: the name of the first module that has memoized a function of it
 _LINES: Final[dict[tuple[str, str], int]] = {}  # by file and place: the line of the first wrapper that had the place
 
@@ -50,11 +47,7 @@ def function_name(function: Any) -> tuple[str, str]:
     try:
         return f"{name}.{blake2b(_captured(function, (inner,)).encode(), digest_size=16).hexdigest()}", program
     except (TypeError, ValueError, RecursionError) as error:
-        warning = "the keys of %s leave out the state of its decorators (%s); give a `name` if results depend on it"
-        logging.getLogger("zkv.memoize").warning(warning, name, str(error))
-    state = name + _visible_state(function, depth=5)
-    _WRAPPERS[state] = number = _WRAPPERS.get(state, 0) + 1
-    return name, f"{program}{state} {number}"
+        raise _refusal(function, f"its wrapper captures a value that cannot be part of a key ({error})") from None
 
 
 def _require_one_module_name(function: Any, inner: FunctionType) -> None:
@@ -76,18 +69,6 @@ def _program(inner: FunctionType) -> str:
     source = "".join(linecache.getlines(code.co_filename, inner.__globals__))  # `python -c` has none
     constants = [text_of(one) for one in code.co_consts]
     return blake2b(ascii(source or (code.co_code, code.co_names, constants)).encode(), digest_size=12).hexdigest()
-
-
-def _visible_state(value: Any, depth: int) -> str:
-    """Write what a wrapper holds now. A value without a stable text or attributes, such as a lock, gives its class."""
-    if (text := text_of(value)) or not depth or isinstance(value, type | ModuleType | logging.Logger):
-        return text or (value if isinstance(value, type | ModuleType) else type(value)).__name__
-    parts = value if isinstance(value, list | tuple | dict) else getattr(value, "__dict__", ())
-    if type(value) is FunctionType:
-        with suppress(ValueError):  # a captured variable has no value yet
-            parts = *_function_state(value), value.__code__.co_consts
-    parts = [*parts, *parts.values()] if isinstance(parts, dict) else parts
-    return f"{type(value).__name__}({','.join(_visible_state(part, depth - 1) for part in parts)})"
 
 
 def _owns_name(function: Any, inner: FunctionType) -> bool:

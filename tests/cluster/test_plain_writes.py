@@ -14,6 +14,7 @@ import pytest
 from pymongo import DeleteOne
 
 import zkv
+from zkv.client.transactions.plain_writes import FunctionRun
 from zkv.testing import Cluster, run_jobs
 
 pytestmark = pytest.mark.cluster
@@ -165,6 +166,21 @@ def test_each_method_is_refused_or_changes_nothing(zkv_client: zkv.Client, form:
     with app.tenant("acme"):
         asyncio.run(walk())
     assert used >= WRITES.keys()
+
+
+@pytest.mark.parametrize("per_tenant", [False, True])
+def test_invalidation_is_refused_without_an_await(*, per_tenant: bool) -> None:
+    """A caller who forgets `within` writes no `await`, because the invalidation of a transaction has none."""
+    app = zkv.AsyncApp("clinic")
+
+    @app.memoize(ttl_s=600, name="page", group="name", per_tenant=per_tenant)
+    async def page(name: str) -> int:
+        return 1
+
+    with app.tenant("acme"), FunctionRun(object(), page._client.ask):
+        for name in "invalidate", "invalidate_group", "invalidate_all":
+            with refused():
+                getattr(page, name)(*WRITES[name])
 
 
 def test_repeated_function_credits_once(zkv_client: zkv.Client) -> None:

@@ -15,6 +15,7 @@ from zkv.client.renewal import AsyncRenewed, Renewed
 from zkv.client.runners import run, run_async, run_to_end
 from zkv.client.shared_methods import twin_of
 from zkv.client.transactions.plain_writes import refuse_plain_write
+from zkv.client.unawaited_writes import mark_as_async
 from zkv.core.apps.memoize.deletion import drop_results
 from zkv.core.apps.memoize.entry import Hit, MemoEntry, MemoPolicy, derived_in, hit_in, is_taken
 from zkv.core.apps.memoize.groupings import Grouping, Groupings, sweep
@@ -41,6 +42,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 _Args: TypeAlias = tuple[object, ...]
 _Kwargs: TypeAlias = dict[str, object]
+F = TypeVar("F", bound=Callable[..., Awaitable[None]])
 
 
 class _Client(Protocol):
@@ -252,6 +254,21 @@ class Memoized(_Function[P, R]):
         return hit
 
 
+def refused_at_call(method: F) -> F:
+    """Decorates an async invalidation: in the function of a transaction, the call itself raises InvalidRequest.
+
+    `within(txn).invalidate` takes no `await`. So if a caller forgets `within`, the coroutine would never run.
+    """
+
+    @wraps(method)
+    def begin(self: _Function[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        refuse_plain_write(self._client.ask)
+        return method(self, *args, **kwargs)
+
+    mark_as_async(begin)
+    return cast(F, begin)
+
+
 @twin_of(Memoized)
 class AsyncMemoized(_Function[P, R]):
     """`Memoized` for asyncio. If the computing caller is cancelled, a waiting one takes over."""
@@ -281,13 +298,16 @@ class AsyncMemoized(_Function[P, R]):
                 report_failure()
             raise
 
+    @refused_at_call
     async def invalidate(self, /, *args: P.args, **kwargs: P.kwargs) -> None:
         keys, client, table = self._keys.to_invalidate(args, kwargs), self._client, self._codec.name
         await (client.ask(ops.mdelete(keys, table=table)) if keys[1:] else client.delete(keys[0], table=table))
 
+    @refused_at_call
     async def invalidate_group(self, value: object) -> None:
         await run_async(self._client.ask, self._drop_generation(self._groups.of_group(value)))
 
+    @refused_at_call
     async def invalidate_all(self, *, all_tenants: bool | None = None) -> None:
         await run_async(self._client.ask, self._drop_all())
 

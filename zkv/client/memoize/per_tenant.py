@@ -8,7 +8,14 @@ from functools import partial, wraps
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar
 
 from zkv.client.memoize.enclosing import ENCLOSING, report_failure
-from zkv.client.memoize.memoized import AsyncMemoized, Memoized, MemoizedTransaction, _Client, _Function
+from zkv.client.memoize.memoized import (
+    AsyncMemoized,
+    Memoized,
+    MemoizedTransaction,
+    _Client,
+    _Function,
+    refused_at_call,
+)
 from zkv.client.runners import run, run_async
 from zkv.client.tenants.context import current_tenant, no_tenant, tenant_if_set
 from zkv.client.transactions.plain_writes import refuse_plain_write
@@ -156,8 +163,7 @@ def _awaited(public: Callable[..., Any], steps: Callable[..., Steps[None]]) -> A
     def method(self: _PerTenant[..., Any], /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, None]:
         return _write(self, steps(self, *args, **kwargs))
 
-    mark_as_async(method)
-    return method
+    return refused_at_call(method)
 
 
 class PerTenantMemoized(_PerTenant[P, R], Memoized[P, R]):

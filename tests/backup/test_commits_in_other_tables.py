@@ -12,6 +12,8 @@ from zkv.core.node.transactions.status_sender import StatusSender
 from zkv.core.shard.commands import Delete, Put
 from zkv.errors import Timeout, Unavailable
 
+pytestmark = pytest.mark.interpreted
+
 FINAL = "final"
 MOVED = {b"order": b"paid"}
 

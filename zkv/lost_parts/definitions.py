@@ -178,7 +178,7 @@ class _Definition:
         unused = max([stored, *dropped]) + 1
         if not copies:
             self.sentences.append(f"{collection.namespace} has lost the definitions of its indexes; create them again.")
-            indexes = id_index(collection.options, unused, is_approximate=False)
+            indexes = id_index(collection.options, unused)
             return collection._replace(indexes=tuple(indexes), next_index=unused + 1)
         newest = max(copies, key=lambda copy: copy.next_index)
         indexes = [index for index in newest.indexes if index.number not in dropped]

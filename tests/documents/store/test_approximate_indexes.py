@@ -76,7 +76,8 @@ def expect_right_results(shop: Shop) -> None:
     ]
     assert [ids(shop, WORDS, {"_id": name}) for name in (STORED.upper(), OTHER)] == [[STORED], []]
     assert shop.run(shop.client.update(WORDS, [{"q": {"_id": OTHER}, "u": {"$set": {"a": 1}}}]))["n"] == 0
-    assert codes(shop, USERS, {"_id": 9, "name": "ADA"}) == codes(shop, WORDS, {"_id": "ADA"}) == [Code.DuplicateKey]
+    refusal = Code.IllegalOperation if approximate(shop, WORDS) else Code.DuplicateKey
+    assert codes(shop, USERS, {"_id": 9, "name": "ADA"}) == codes(shop, WORDS, {"_id": "ADA"}) == [refusal]
     checked_content(shop)
 
 
@@ -90,6 +91,43 @@ def test_indexes_give_right_results_before_and_after_their_rebuild() -> None:
     assert shop.run(shop.client.list_indexes(USERS)) == listed
     expect_right_results(shop)
     assert codes(shop, USERS, {"_id": 9, "name": OTHER}) == codes(shop, WORDS, {"_id": OTHER}) == []
+
+
+def test_unique_index_takes_no_new_string_until_its_rebuild() -> None:
+    shop = upgraded(USERS, WORDS)
+
+    def update(change: dict[str, Any]) -> list[str]:
+        reply = shop.run(shop.client.update(USERS, [{"q": {"_id": 0}, "u": {"$set": change}}]))
+        return [error["errmsg"] for error in reply.get("writeErrors", ())]
+
+    twins = {"_id": 8, "name": HIRAGANA}, {"_id": 9, "name": KATAKANA}
+    assert codes(shop, USERS, *twins) == [Code.IllegalOperation]
+    [message] = update({"name": [KATAKANA]})
+    assert all(part in message for part in ("name_1", "not stored", "zkv migrate"))
+    assert update({"age": 3, "tags": ["new"]}) == []
+    assert codes(shop, WORDS, {"_id": 7}, {"_id": 7.0}) == [Code.DuplicateKey]
+    keep_house(shop)
+    assert codes(shop, USERS, *twins) == [Code.DuplicateKey]
+
+
+def test_migration_rebuilds_the_indexes() -> None:
+    shop = upgraded(WORDS)
+    migration = shop.client.index_migration(WORDS, [])
+    assert shop.run(migration.rebuild_indexes(writes=False)) == approximate(shop, WORDS) == ["_id_"]
+    assert shop.run(migration.rebuild_indexes(writes=True)) == ["_id_"]
+    assert codes(shop, WORDS, {"_id": HIRAGANA}, {"_id": KATAKANA}) == [Code.DuplicateKey]
+
+
+def test_migration_repeats_a_rebuild_that_has_failed() -> None:
+    shop = upgraded(TWINS)
+    migration = shop.client.index_migration(TWINS, [])
+    for _ in range(2):
+        with pytest.raises(DocumentError, match=f"duplicate key.*{KATAKANA}"):
+            shop.run(migration.rebuild_indexes(writes=True))
+        assert shop.run(migration.rebuild_indexes(writes=False)) == ["_id_"]
+    shop.run(shop.client.delete(TWINS, [{"q": {"_id": KATAKANA}, "limit": 1, "collation": {"locale": "simple"}}]))
+    shop.run(migration.rebuild_indexes(writes=True))
+    assert approximate(shop, TWINS) == []
 
 
 def test_application_can_create_its_index_again() -> None:
@@ -160,27 +198,29 @@ def test_rebuild_reports_duplicates_and_keeps_them() -> None:
     assert KATAKANA in warning
     assert ids(shop, TWINS, {"_id": HIRAGANA}) == [HIRAGANA, KATAKANA]
     assert ids(shop, TWINS, {"_id": HIRAGANA}, limit=1) == [HIRAGANA]
-    assert codes(shop, TWINS, {"_id": "a"}, {"_id": "A"}) == [Code.DuplicateKey]
+    assert codes(shop, TWINS, {"_id": "a"}) == [Code.IllegalOperation]
     shop.run(shop.client.delete(TWINS, [{"q": {"_id": KATAKANA}, "limit": 1, "collation": {"locale": "simple"}}]))
     shop.run(shop.client.modify_collection(TWINS, {}))
     keep_house(shop)
     assert approximate(shop, TWINS) == shop.run(shop.client.validate(TWINS))["warnings"] == []
+    assert codes(shop, TWINS, {"_id": "a"}, {"_id": "A"}) == [Code.DuplicateKey]
     assert checked_content(shop)["twins"] == (["_id_"], [{"_id": "a"}, {"_id": HIRAGANA}])
 
 
-def test_output_keeps_an_exact_index_of_id_beside_an_approximate_index() -> None:
+def test_output_gets_exact_indexes() -> None:
     shop = upgraded()
     shop.run(shop.client.create_collection(WORDS, {"collation": CASELESS}))
     assert codes(shop, WORDS, {"_id": STORED}, {"_id": OTHER}) == []
     with patch("zkv.documents.store.indexes.specs.own_library", return_value=""):  # as release 0.3.0 does
         shop.run(shop.client.create_indexes(WORDS, [{"key": {"a": 1}}]))
     shop.run(all_of(shop.client.aggregate(WORDS, [{"$out": "words"}])))
-    assert (approximate(shop, WORDS), ids(shop, WORDS, {})) == (["a_1"], [OTHER, STORED])
+    assert (approximate(shop, WORDS), ids(shop, WORDS, {})) == ([], [OTHER, STORED])
 
 
 def test_index_is_rebuilt_after_an_output_has_replaced_its_duplicates() -> None:
     shop = upgraded(USERS)
-    assert codes(shop, USERS, {"_id": 8, "name": HIRAGANA}, {"_id": 9, "name": KATAKANA}) == []
+    with patch("zkv.documents.store.writing.row_operations.require_exact_rule"):  # as an earlier release does
+        assert codes(shop, USERS, {"_id": 8, "name": HIRAGANA}, {"_id": 9, "name": KATAKANA}) == []
     with pytest.raises(DocumentError, match="duplicate key"):
         keep_house(shop)
     shop.run(all_of(shop.client.aggregate(USERS, [{"$match": {"_id": {"$ne": 9}}}, {"$out": "users"}])))
@@ -205,9 +245,10 @@ def test_duplicate_can_be_deleted_at_each_step_of_a_rebuild(deleted: str, kept: 
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_writes_continue_at_each_step_of_a_rebuild(is_killed: bool) -> None:
     def write(shop: Shop) -> None:
-        assert codes(shop, WORDS, {"_id": "bob"}, {"_id": "ADA"}) == [Code.DuplicateKey]
+        assert codes(shop, WORDS, {"_id": 7}, {"_id": "ADA"}) in ([Code.IllegalOperation], [Code.DuplicateKey])
         assert shop.run(shop.client.delete(WORDS, [{"q": {"_id": "stra\xdfe"}, "limit": 1}])) == {"n": 1}
-        assert [ids(shop, WORDS, {"_id": name}) for name in ("BOB", OTHER)] == [["bob"], []]
+        assert [ids(shop, WORDS, {"_id": name}) for name in (7, OTHER)] == [[7], []]
+        assert shop.run(shop.client.delete(WORDS, [{"q": {"_id": 7}, "limit": 1}])) == {"n": 1}
 
     for shop, running in at_each_step(lambda: upgraded(WORDS), lambda shop: shop.new_client().finish_builds()):
         write(shop)
@@ -217,7 +258,7 @@ def test_writes_continue_at_each_step_of_a_rebuild(is_killed: bool) -> None:
             running.finish()
         keep_house(shop)
         assert approximate(shop, WORDS) == []
-        assert len(checked_content(shop)["words"][1]) == 5
+        assert len(checked_content(shop)["words"][1]) == 4
 
 
 def test_change_of_options_during_a_rebuild_is_kept() -> None:

@@ -182,17 +182,17 @@ class CollectionRun:
                 count_in(self._report.problems, finding, map(shown, ids), count)
 
     def indexes(self, *, prune: bool) -> Steps[None]:
-        """Bring the indexes up to their declarations, and a text index to the ranked form."""
+        """Bring the indexes up to their declarations, and rebuild those that have an older form."""
         yield from self._declared_indexes(prune=prune)
         if self._is_weakened or self._records.is_refused:
             return
         try:
-            names = yield from self._indexes.rank_text_indexes(writes=not self._report.is_check)
+            names = yield from self._indexes.rebuild_indexes(writes=not self._report.is_check)
             self._report.steps += self._of_indexes("rebuild", names)
         except IsView:
             return
         except DocumentError as error:
-            what = "the text index cannot be rebuilt"
+            what = "an index cannot be rebuilt"
             self._report.problems.append(MigrationFinding("failed", self._name, what, detail=error.what))
 
     def _declared_indexes(self, *, prune: bool) -> Steps[None]:

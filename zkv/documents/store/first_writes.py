@@ -13,6 +13,7 @@ from zkv.core.shard.commands import Put, PutIf
 from zkv.documents.errors import Code, DocumentError, WriteConflict
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.catalogue.forms import Form
+from zkv.documents.store.catalogue.index_library_versions import for_new_collection
 from zkv.documents.store.catalogue.state import attempts
 from zkv.documents.store.catalogue.templates import Template
 from zkv.documents.store.document_store import DocumentStore
@@ -126,9 +127,7 @@ class FirstWrite:
 def create_like(store: DocumentStore, namespace: Namespace, like: Collection) -> Steps[None]:
     """Unless the name is taken, create an unsharded collection with the options, indexes and records of `like`."""
     records = yield from records_of(like)
-    indexes = [
-        one._replace(failed_renewal=()) for one in like.indexes if one.fields != GUARD_FIELDS or not one.is_unique
-    ]
+    indexes = [for_new_collection(one) for one in like.indexes if one.fields != GUARD_FIELDS or not one.is_unique]
 
     def create(catalogue: Catalogue) -> Steps[None]:
         if (yield from catalogue.create(namespace, like.options, has_text=like.has_text, adapt=lambda _: Template())):

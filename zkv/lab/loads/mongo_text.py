@@ -19,6 +19,7 @@ from zkv.lab.loads.mongo_load import MongoLoad, update
 
 _WORDS: Final = ("cake", "tea", "shop", "dog")
 _DOCUMENTS: Final = 6
+_NOT_REBUILT: Final = 20  # the code with which an approximate index of `_id` refuses an insert
 _SIMPLE: Final = {"locale": "simple"}
 
 
@@ -70,7 +71,7 @@ class Text(MongoLoad):
         where = {"_id": f"{self.rng.choice(('note', 'NOTE'))}{self.rng.randrange(_DOCUMENTS)}"}
         delete = {"delete": "notes", "deletes": [{"q": where, "limit": 1}]}
         upsert = update("notes", where, {"$set": {"body.words": self.rng.choices(_WORDS, k=3)}}, upsert=True)
-        with allowed(11000):
+        with allowed(11000, *([_NOT_REBUILT] if self.scale.has_approximate_indexes else [])):
             await self.write(delete if self.rng.random() < 0.25 else upsert)
 
     async def _search(self) -> None:

@@ -27,7 +27,7 @@ from zkv.documents.store.catalogue import due_records
 from zkv.documents.store.catalogue.access_rights import ALL, Authority
 from zkv.documents.store.catalogue.collection_cache import CollectionCache, InheritedCache
 from zkv.documents.store.catalogue.gates import Gate
-from zkv.documents.store.catalogue.index_library_versions import id_index
+from zkv.documents.store.catalogue.index_library_versions import for_new_collection, id_index
 from zkv.documents.store.catalogue.name_rules import check_database, check_name, check_new_name, is_temporary
 from zkv.documents.store.catalogue.placements import Placements
 from zkv.documents.store.catalogue.reads import has_index_row, listed_names, read_collection, read_row
@@ -47,7 +47,6 @@ from zkv.documents.store.changes.descriptions import describe_rename, describe_s
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.buckets import bucket_prefixes
 from zkv.documents.store.layout.collection import (
-    ID_INDEX,
     Collection,
     Index,
     Namespace,
@@ -265,7 +264,7 @@ class Catalogue:
     ) -> Steps[bool]:
         """Create a collection, or return False if the name is taken. See `Collection` for `has_text`."""
         check_new_name(namespace)
-        indexes = id_index(options or {}, 1, is_approximate=False)
+        indexes = id_index(options or {}, 1)
 
         def define(site: Site) -> Collection:
             new = self._new(site, namespace, options or {}, indexes, is_sharded=is_sharded)
@@ -567,9 +566,7 @@ class Catalogue:
     def _new_like(self, site: Site, namespace: Namespace, like: Collection) -> Collection:
         """Define a new collection with the options and ready indexes of `like`, sharded if that has a shard key."""
         number = max((index.number for index in like.usable_indexes), default=0) + 1
-        is_approximate = any(index.is_approximate for index in like.indexes if index.name == ID_INDEX)
-        indexes = [index._replace(failed_renewal=()) for index in like.usable_indexes]  # the documents are other ones
-        indexes += id_index(like.options, number, is_approximate=is_approximate)
+        indexes = [*map(for_new_collection, like.usable_indexes), *id_index(like.options, number)]
         new = self._new(
             site, namespace, like.options, indexes, is_sharded=like.shard_key is not None, placement=like.placement
         )

@@ -5,7 +5,7 @@ Such an index records the version. A gateway with another version neither reads 
 `index_builds.rebuilds` rebuilds the index.
 
 An approximate index has the keys of `collation.approximate_keys`, and records no version. All gateways can
-maintain its entries, but no query uses them to compare strings.
+maintain its entries, but no query uses them to compare strings, and a unique one takes no new string.
 
 The version also names the form of a text index. So a process that knows only the plain form leaves a ranked one alone.
 """
@@ -62,18 +62,21 @@ def needs_table(index: Index) -> bool:
     return index.library == table.VERSION
 
 
-def id_index(options: Mapping[str, Any], number: int, *, is_approximate: bool) -> list[Index]:
+def id_index(options: Mapping[str, Any], number: int) -> list[Index]:
     """Define the unique index of `_id` that a new collection needs if it has a default collation.
 
-    Returns an empty list for any other collection. With `is_approximate`, a built-in collation gets approximate keys,
-    as the copy of a collection with such keys needs. Raises DocumentError.
+    Returns an empty list for any other collection. Raises DocumentError.
     """
     if parse_collation(options.get("collation")) is None:
         return []
     own = {"key": {"_id": 1}, "unique": True, "collation": options["collation"]}
     index = Index(number, ID_INDEX, (("_id", False),), own)
-    index = index._replace(library=own_library(index))
-    return [index._replace(library="") if is_approximate and needs_table(index) else index]
+    return [index._replace(library=own_library(index))]
+
+
+def for_new_collection(index: Index) -> Index:
+    """Return the definition for an empty copy of the index. It has no failed rebuild, and exact keys if it can."""
+    return index._replace(failed_renewal=(), library=_installed(index) if index.is_approximate else index.library)
 
 
 def is_readable(index: Index) -> bool:
@@ -94,6 +97,12 @@ def require_readable(index: Index) -> None:
         raise OtherLibrary(f"{what}; {_remedy(index)}", Code.IllegalOperation)
 
 
+def inexact_rule(index: Index) -> DocumentError:
+    """Build the error for a write that gives an approximate unique index a new string."""
+    what = f"the document was not stored, because the index {index.name} cannot tell whether a string is a duplicate"
+    return DocumentError(f"{what} until it is rebuilt; {_remedy(index)}", Code.IllegalOperation)
+
+
 def failure_of(library: str, error: str) -> str:
     """Phrase the failed rebuild of an index for a message."""
     return f"its rebuild with {library} failed: {error}"
@@ -110,11 +119,15 @@ def warning_of(index: Index) -> str:
 
 
 def _remedy(index: Index) -> str:
+    if is_outdated(index) and not index.is_approximate:
+        return "repeat the write when it is rebuilt"
     if is_outdated(index):
-        return "a MongoDB gateway rebuilds it" if index.is_approximate else "repeat the write when it is rebuilt"
+        return "a MongoDB gateway rebuilds it" + (", and so does `zkv migrate` for an app" if index.is_unique else "")
     if not index.failed_renewal:
         return "install ICU" if index.is_approximate else "install that version"
-    if index.is_approximate:
+    if index.is_approximate and index.is_unique:
+        remedy = "delete the duplicates, then run collMod on the collection, or `zkv migrate` for an app"
+    elif index.is_approximate:
         remedy = "correct or delete these documents, then run collMod on the collection"
     elif index.name == ID_INDEX:
         remedy = "copy the documents without the duplicates to a new collection"

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.catalogue import check, read_rows
-from zkv.documents.store.catalogue.index_library_versions import awaits_ranking
+from zkv.documents.store.catalogue.index_library_versions import awaits_ranking, own_library
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds import rebuilds
 from zkv.documents.store.index_builds.builds import await_build, remove, try_build
@@ -131,15 +131,38 @@ class IndexMigration:
             elif (yield from self._switch(collection, wanted)):
                 return
 
-    def rank_text_indexes(self, *, writes: bool) -> Steps[list[str]]:
-        """Name the plain text indexes that may get the ranked form. With `writes`, rebuild them."""
+    def rebuild_indexes(self, *, writes: bool) -> Steps[list[str]]:
+        """Name the approximate unique indexes, and the plain text indexes that may get the ranked form.
+
+        With `writes`, rebuild them. Raises DocumentError.
+        """
         collection = yield from self._state.catalogue.current(self._namespace)
         if collection is None:
             return []
         names = [one.name for one in (yield from rebuilds.due(collection)) if awaits_ranking(one)]
-        if names and writes:
+        inexact = [one.name for one in collection.indexes if one.is_approximate and one.is_unique]
+        if inexact and writes:
+            yield from self._make_exact()
+        elif names and writes:
             yield from rebuilds.renew(self._state, collection)
-        return names
+        return inexact + names
+
+    def _make_exact(self) -> Steps[None]:
+        """Rebuild the approximate unique indexes. They refuse writes until then, so a failed rebuild is repeated."""
+        for _ in attempts():
+            collection = yield from self._state.catalogue.current(self._namespace)
+            indexes = collection.indexes if collection is not None else ()
+            inexact = [one for one in indexes if one.is_approximate and one.is_unique]
+            if collection is None or not inexact:
+                return
+            own_library(inexact[0])  # raises if ICU is missing
+            if running := [one for one in indexes if not one.is_ready]:
+                yield from await_build(self._state, collection, running[0])
+            elif any(one.failed_renewal for one in inexact):
+                cleared = [one._replace(failed_renewal=()) if one in inexact else one for one in indexes]
+                yield from self._state.catalogue.change_indexes(collection, cleared)
+            else:
+                yield from rebuilds.renew(self._state, collection)
 
     def unknown(self) -> Steps[list[Index]]:
         """Return the undeclared indexes that no migration has found in the code. So nothing shows that they left it."""

@@ -34,7 +34,7 @@ from zkv.documents.store.layout.placement import (
     require_valid_key,
 )
 from zkv.documents.store.layout.stored_documents import NewDocument, Stored, document_key
-from zkv.documents.store.writing.unique_keys import entry_key, put_entry
+from zkv.documents.store.writing.unique_keys import entry_key, put_entry, require_exact_rule
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
 from zkv.limits import VALUE_BYTES_MAX
 
@@ -132,6 +132,8 @@ def _change_in(
     for index in collection.indexes:
         if old is not None and new is not None and has_same_entries(index, old.document, new.document):
             continue
+        if "collation" in index.options and new is not None:
+            require_exact_rule(index, old.document if old is not None else {}, new.document)
         before = stored_entries(index, old.document) if old is not None else frozenset()
         after = (
             entries_of(index, new.document, old.document if old is not None else {}) if new is not None else NO_ENTRIES

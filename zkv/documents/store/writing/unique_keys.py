@@ -8,8 +8,11 @@ entry is put on condition that its key is absent, as `row_operations` puts a new
 import sys
 
 from zkv.core.shard.commands import Put, PutIf
+from zkv.documents.collation.folding import has_string
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.query.used_paths import filter_paths
 from zkv.documents.scalars.types import shown
+from zkv.documents.store.catalogue.index_library_versions import inexact_rule
 from zkv.documents.store.indexes.entries import key_value
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index
@@ -21,6 +24,7 @@ from zkv.documents.store.layout.keys import (
     index_prefix,
     kind_of,
 )
+from zkv.documents.values import lookup
 
 
 def entry_key(collection: Collection, bucket: int, index: Index, values: bytes, encoded: bytes) -> bytes:
@@ -37,6 +41,18 @@ def put_entry(prefix: bytes, index: Index, values: bytes, encoded: bytes) -> Put
     if index.is_unique:
         return PutIf(prefix + values, encoded, 0)
     return Put(prefix + values + encoded, len(values).to_bytes(2, "big"))
+
+
+def require_exact_rule(index: Index, old: Document, new: Document) -> None:
+    """Raise DocumentError if an approximate unique index would have to judge a string, which can have two keys there.
+
+    Its partial filter also compares by those keys. `old` is empty for an insert.
+    """
+    if index.is_approximate and index.is_unique:
+        paths = [*dict(index.fields), *(filter_paths(index.partial_filter or {}) or ())]
+        before, after = ([list(lookup(document, path)) for path in paths] for document in (old, new))
+        if has_string(after) and after != before:
+            raise inexact_rule(index)
 
 
 def owner_of(key: bytes, value: bytes) -> bytes:

@@ -438,12 +438,12 @@ def test_migration_records_a_rename_before_it_stores_the_new_name(release: NewRe
 
 
 def test_value_that_a_validator_changes_is_listed_until_a_function_stores_it(release: NewRelease) -> None:
-    model = create_model("User", email=Annotated[str, AfterValidator(str.lower)])
+    model = create_model("User", email=Annotated[str, AfterValidator(lambda text: text.strip("<>"))])
     people = (app := release()).collection("people", model)
-    people.raw.insert_many([{"_id": 1, "email": "Ann"}, {"_id": 2, "email": "bob"}])
-    for report in (app.migrate(), app.migrate(check=True)):
-        assert report.passed
-        assert listed(report.kept) == {"a read changes the stored value of User.email": ["1"]}
-    people.migration({"email": {"$regex": "[A-Z]"}})(lambda user: user.update(email=user["email"].lower()))
-    assert not app.migrate().kept
+    people.raw.insert_many([{"_id": 1, "email": "<ann>"}, {"_id": 2, "email": "bob"}])
+    assert listed(app.migrate(check=True).problems) == {"a read changes the stored value of User.email": ["1"]}
+    with pytest.raises(zkv.NotPossible, match="filters and sorts test the stored value"):
+        app.migrate()
+    people.migration({"email": {"$regex": "<"}})(lambda user: user.update(email=user["email"].strip("<>")))
+    assert app.migrate().passed
     assert people.count_documents({"email": "ann"}) == 1

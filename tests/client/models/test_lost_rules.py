@@ -200,11 +200,22 @@ def test_inserts_wait_until_the_index_has_the_values_of_reads(
 
 @pytest.mark.parametrize("index", [unique(), Index("email", name="rule")])
 def test_an_indexed_value_that_a_validator_changes_is_a_problem(index: Index) -> None:
-    users = release(deployed(index), Lower, index)
-    users.raw.insert_one({"_id": 2, "email": "A"})
+    model = create_model("Bare", id=int, email=Annotated[str, AfterValidator(lambda text: text.strip("<>"))])
+    users = release(deployed(index), model, index)
+    users.raw.insert_one({"_id": 2, "email": "<a>"})
     for check in (True, False):
         problems = migrate(users, check=check, stopped=True).problems
-        assert whats(problems) == ["the index rule lacks the value that a read returns"]
+        assert whats(problems)[1:] == ["the index rule lacks the value that a read returns"]
+
+
+def test_a_unique_text_gets_its_new_case_only_without_the_old_release() -> None:
+    release(shop := Shop(), User, unique()).insert_many([User(1, "A"), User(2, "B"), User(3, "b")])
+    users = release(shop, Lower, unique())
+    assert OLD_DUPLICATES in whats(migrate(users).problems)
+    assert users.raw.distinct("email") == ["A", "B", "b"]
+    assert [one.kind for one in migrate(users, check=True, stopped=True).problems] == ["duplicates"]
+    assert not migrate(users, stopped=True).passed
+    assert users.raw.distinct("email") == ["B", "a", "b"]
 
 
 @dataclass

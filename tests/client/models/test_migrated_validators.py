@@ -1,8 +1,8 @@
-"""A migration converts types, names and defaults, and keeps each stored value that a validator would change."""
+"""A migration converts types, names, defaults and the case of texts, and keeps what else a validator would change."""
 
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import date, datetime, time
+from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from itertools import count
 from typing import Annotated, Any
@@ -10,11 +10,13 @@ from uuid import UUID, uuid4
 
 import pytest
 from bson import Binary, Decimal128
-from pydantic import AfterValidator, BaseModel, BeforeValidator, Json, create_model, model_validator
+from pydantic import AfterValidator, BaseModel, BeforeValidator, Json, StringConstraints, create_model, model_validator
 
 import zkv
 from tests.client.models.carts import Line
-from tests.client.models.memory_database import holding
+from tests.client.models.memory_database import database, holding, migrate
+from tests.documents.store.shop import Shop
+from zkv.client.models.conversion import ReadChanges
 from zkv.client.models.form import ModelForm
 from zkv.client.models.mapping import ModelMapping
 
@@ -50,9 +52,9 @@ def test_value_that_a_validator_changes_is_kept_at_any_depth(annotation: Any, va
     old, new = {"value": value, "day": "2020-01-01", "other": 1}, {"value": value, "day": PAST, "other": 1, "rank": 0}
     result = form.migrated({"_id": 1, **old, "items": [old], "named": {"a": old}})
     assert result == {"_id": 1, **new, "items": [new], "named": {"a": new}}
-    kept: set[str] = set()
+    kept: ReadChanges = {}
     assert form.migrated(result, kept) is result
-    assert kept == {"Whole.value", "Part.value"}
+    assert kept.keys() == {"Whole.value", "Part.value"}
 
 
 @pytest.mark.parametrize(
@@ -74,6 +76,82 @@ def test_value_that_a_validator_changes_is_kept_at_any_depth(annotation: Any, va
 )
 def test_same_value_in_another_form_is_converted(annotation: Any, old: Any, new: Any) -> None:
     assert form_of(create_model("Thing", value=annotation)).migrated({"_id": 1, "value": old})["value"] == new
+
+
+Lower = Annotated[str, AfterValidator(str.lower)]
+
+
+@dataclass
+class Tidy:
+    value: str
+
+    def __post_init__(self) -> None:
+        self.value = " ".join(self.value.split()).title()
+
+
+@pytest.mark.parametrize(
+    ("model", "stored", "path", "read"),
+    [
+        (create_model("Thing", value=Lower), "Ann", "value", "ann"),
+        (create_model("Thing", value=Annotated[str, StringConstraints(strip_whitespace=True)]), " a", "value", "a"),
+        (create_model("Thing", value=set[Lower]), ["A", "a", "B"], "value", "b"),
+        (create_model("Thing", value=list[Tidy]), [{"value": "a  b"}], "value.value", "A B"),
+        (Tidy, "ann", "value", "Ann"),
+    ],
+)
+def test_migration_stores_the_case_and_white_space_of_a_read(model: Any, stored: Any, path: str, read: str) -> None:
+    things = holding(model, {"value": stored})
+    before, check = things.find_one(), migrate(things, is_check=True)
+    assert (check.passed, check.problems) == (False, [])
+    assert check.steps[-1].what.startswith("store the text that a read returns for ")
+    assert things.raw.find_one()["value"] == stored
+    assert migrate(things).passed
+    assert things.find({path: read}).to_list() == [before]
+    assert migrate(things, is_check=True).passed
+
+
+@pytest.mark.parametrize(
+    ("annotation", "stored"),
+    [
+        (Annotated[int, AfterValidator(abs)], -1),
+        (Annotated[date, AfterValidator(lambda _: TODAY)], PAST.replace(tzinfo=UTC)),
+        (Annotated[str, AfterValidator(lambda _: "***")], "secret"),
+        (Annotated[list[int], AfterValidator(lambda weeks: weeks[:1])], [1, 2]),
+    ],
+)
+def test_other_value_that_filters_miss_is_a_problem_until_it_is_saved(annotation: Any, stored: Any) -> None:
+    things = holding(create_model("Thing", id=int, value=annotation), {"value": stored})
+    for is_check in (True, False):
+        [problem] = migrate(things, is_check=is_check).problems
+        assert (problem.what, problem.examples) == ("a read changes the stored value of Thing.value", ["0"])
+    assert things.raw.find_one()["value"] == stored
+    things.replace_one({"id": 0}, thing := things.find_one())
+    assert migrate(things, is_check=True).passed
+    assert things.find({"value": thing.value}).to_list() == [thing]
+
+
+@pytest.mark.parametrize(
+    ("fields", "path"),
+    [
+        ([{"id": Lower}], "id"),
+        ([{"value": Annotated[str, AfterValidator(str.swapcase)]}], "value"),
+        ([{"value": Lower}, {"value": str, "more": (int, 0)}], "value"),
+        ([{"value": Lower, "more": (int, 0)}, {"value": str}], "value"),
+    ],
+)
+def test_text_without_one_stored_form_is_a_problem(fields: list[Any], path: str) -> None:
+    shop = database(Shop())
+    handles = [shop.collection("things", create_model(f"Thing{at}", **one)) for at, one in enumerate(fields)]
+    handles[0].raw.insert_one(stored := {"_id": "Ann", "value": "Ann", "more": 0})
+    assert [one.what for one in migrate(*handles).problems] == [f"a read changes the stored value of Thing0.{path}"]
+    assert handles[0].raw.find_one() == stored
+
+
+def test_value_that_filters_convert_is_only_listed() -> None:
+    tags = Annotated[list[str], BeforeValidator(lambda one: one.split() if type(one) is str else one)]
+    things = holding(create_model("Thing", tags=tags), {"tags": "a b"})
+    report = migrate(things, is_check=True)
+    assert (report.passed, len(report.kept), things.count_documents({"tags": "b"})) == (True, 1, 1)
 
 
 @pytest.mark.parametrize("token", [str, Annotated[str, AfterValidator(lambda _: uuid4().hex)]])

@@ -13,6 +13,7 @@ from zkv.client.migrations.records import RecordsRun
 from zkv.client.migrations.refusals import RefusedCalls
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
 from zkv.client.migrations.stored_names import with_own_names
+from zkv.client.models.conversion import ReadChange, ReadChanges
 from zkv.client.models.methods import Declaration
 from zkv.client.models.records import STOP_OLD_RELEASE
 from zkv.core.client.steps import Steps
@@ -27,7 +28,12 @@ from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.store.layout.collection import Namespace
 
 _UNKNOWN: Final = "if your code still needs this index, declare it at the top level of the module and migrate again"
-_KEPT: Final = "filters and indexes can miss the changed value; if it should be stored, set it in a migration"
+_KEPT: Final = "an index has the stored value; to store the changed one, set it in a migration"
+_MISSED: Final = (
+    "filters and sorts test the stored value; store the changed one by a migration, or by saving the model; "
+    "for an id, insert the document again, and delete the old one through `raw`; "
+    "if the value varies between reads, remove the validator, and set it where you save the model"
+)
 
 
 class CollectionRun:
@@ -46,7 +52,7 @@ class CollectionRun:
         self._records = RecordsRun(
             store, namespace, self._models, report, old_release_stopped=declared.old_release_stopped
         )
-        self._kept: dict[bytes, set[str]] = {}  # for each `_id` of the page, the fields that `in_form` has kept
+        self._changes: dict[bytes, ReadChanges] = {}  # what `in_form` has found, for each `_id` of the page
         self._indexes = store.index_migration(namespace, declared.specs)
         self._is_weakened = False  # a problem keeps all indexes as they are
 
@@ -166,8 +172,8 @@ class CollectionRun:
         return ReleaseComparison(self._name, (), (), ())
 
     def _in_form(self, models: Sequence[Declaration[Any]], document: Document) -> Document:
-        kept = self._kept[encode({"": document["_id"]})] = set()
-        return in_form(models, self._with_own_names(models, document, moves=True), kept)
+        changes = self._changes[encode({"": document["_id"]})] = {}
+        return in_form(models, self._with_own_names(models, document, moves=True), changes)
 
     def _with_own_names(self, models: Sequence[Declaration[Any]], document: Document, *, moves: bool) -> Document:
         for one in models_of(models, document):
@@ -256,9 +262,15 @@ class CollectionRun:
             count(self._report.steps, "migration", f"run {name}")
         if outcome.has_new_form:
             count(self._report.steps, "form", "store in the model's form")
-        kept = self._kept.pop(encode({"": outcome.document["_id"]}), ())
-        for field in sorted(kept):
-            count(self._report.kept, "form", f"a read changes the stored value of {field}", _KEPT)
+        changes = self._changes.pop(encode({"": outcome.document["_id"]}), {})
+        for field, change in sorted(changes.items()):
+            what = f"a read changes the stored value of {field}"
+            if change is ReadChange.MISSED:
+                count(self._report.problems, "misread", what, _MISSED)
+            elif change is ReadChange.SHOWN:
+                count(self._report.kept, "form", what, _KEPT)
+            elif outcome.has_new_form:
+                count(self._report.steps, "form", f"store the text that a read returns for {field}")
         if isinstance(rejection := outcome.rejection, Weakened):
             self._is_weakened = True
             count(self._report.problems, "weakened", rejection.problem, rejection.what)
@@ -266,4 +278,4 @@ class CollectionRun:
         if rejection is not None:
             kind = "invalid" if rejection.is_invalid else "failed"
             count(self._report.problems, kind, rejection.problem, rejection.what)
-        return bool(kept) or rejection is not None
+        return bool(changes) or rejection is not None

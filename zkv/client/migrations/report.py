@@ -18,6 +18,7 @@ class MigrationFinding:
 
     - `kind`: "migration", "form", "index" or "schedule"; for a problem "failed", "invalid", "duplicates" or "jobs".
       "weakened" is a problem or a warning about a unique rule or a search. "task" is a task that cannot be used.
+      "misread" is a problem about stored values that a validator changes at a read, so that filters miss them.
       "placement" is a step or a problem about whether a collection is `per_tenant`.
       "calls" is a warning about documents that refuse some writes, or that reads miss.
     - `subject`: the collection or task. `what`: the step or the problem.
@@ -52,7 +53,7 @@ class MigrationReport:
     - `steps`: what was done, or with `is_check` what is pending.
     - `problems`: what needs a change of the code or the data.
     - `undeclared`: the indexes and schedules that `prune` would drop.
-    - `kept`: the fields whose stored values stay although a validator changes them at a read.
+    - `kept`: the fields whose stored values stay although a validator converts them from another type at a read.
     - `warnings`: the unique rules and the searches that the steps turn off, and what a check has found about calls.
     - `tenants`: the number of tenants that the run has covered.
     """

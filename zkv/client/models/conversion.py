@@ -2,16 +2,19 @@
 
 A validator can take a value from the clock, the host or chance, and no read shows whether it does. So a stored value is
 replaced only by what its annotation makes of it without any validator. Wherever a read returns something else, the
-stored value is kept. All values here are BSON.
+stored value is kept. The exception is a text that a read returns with other case or white space: that result comes from
+the stored text. All values here are BSON.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from enum import Enum
 from typing import Any, Final
 
 from zkv.client.models.alignment import aligned
 from zkv.client.models.building import build, by_pydantic
 from zkv.client.models.dict_keys import with_read_keys
+from zkv.client.models.form_checks import FormCheck
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import Field, Refused, Shape, fields_in, is_pydantic
 from zkv.client.models.values import StoredSet, Values
@@ -19,13 +22,28 @@ from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.values import MISSING, sort_key
 
 _NOT_CONVERTIBLE: Final = (ValueError, TypeError, RuntimeError)  # pydantic raises the last for an unknown class
+_CASES: Final[tuple[Callable[[str], str], ...]] = (str, str.lower, str.upper, str.casefold, str.title, str.capitalize)
+
+
+class ReadChange(Enum):
+    """What becomes of a stored value that a read changes."""
+
+    SHOWN = 1  # it stays, and has another type than its field, so filters test what the model reads
+    MISSED = 2  # it stays, and filters test it as it is stored
+    STORED = 3  # the migration stores the text that the model reads
+
+
+ReadChanges = dict[str, ReadChange]  # by `Model.field`
 
 
 class Conversion:
-    """Converts one document. It adds to `kept` each field, as `Model.field`, whose stored value a read changes."""
+    """Converts one document. It adds to `kept` each field whose stored value stays although a read changes it.
 
-    def __init__(self, mapping: ModelMapping[Any], kept: set[str]) -> None:
-        self._mapping, self._kept = mapping, kept
+    With `respells`, a text gets the case and the white space that a read gives it.
+    """
+
+    def __init__(self, mapping: ModelMapping[Any], kept: ReadChanges, *, respells: bool) -> None:
+        self._mapping, self._kept, self._respells = mapping, kept, respells
         self._values = mapping.values()
         self._build = build
 
@@ -36,6 +54,9 @@ class Conversion:
         read = self._as_stored(model)
         if not failing and encode({name: stored.get(name) for name in read}) == encode(read):
             return stored
+        for one in mapping.fields:
+            if one.stored == "_id" and one not in failing:  # no write changes an `_id`, so this only adds to `kept`
+                self._value(stored["_id"], read.get("_id", MISSING), one.shape, f"{name}.{one.name}")
         read |= self._values.store_fields(model, [one for one in fields if one in failing], name)
         fields = [one for one in fields if one in failing or not _is_same(stored.get(one.stored), read.get(one.stored))]
         if not fields:
@@ -76,8 +97,14 @@ class Conversion:
             return self._items(stored, read, shape, place)
         if read is not MISSING and (_is_same(stored, read) or sort_key(read) in self._forms(stored, shape)):
             return read
-        self._kept.add(place)
+        self._keep(stored, shape, place)
         return stored
+
+    def _keep(self, stored: Any, shape: Shape, place: str) -> None:
+        if FormCheck(self._values, shape, ()).passes([stored]):
+            self._kept[place] = ReadChange.MISSED
+        else:
+            self._kept.setdefault(place, ReadChange.SHOWN)
 
     def _object(self, stored: Document, read: Document, shape: Shape, place: str) -> Document:
         if shape.models and not shape.allows(object):
@@ -88,7 +115,7 @@ class Conversion:
         if stored.keys() != read.keys() and len(respelled := with_read_keys(shape, stored)) == len(stored):
             stored = respelled
         if stored.keys() != read.keys():
-            self._kept.add(place)
+            self._keep(stored, shape, place)
         return {name: self._value(one, read.get(name, MISSING), shape.entries, place) for name, one in stored.items()}
 
     def _items(self, stored: list[Any], read: list[Any], shape: Shape, place: str) -> list[Any]:
@@ -100,7 +127,7 @@ class Conversion:
         elif (found := self._partners(stored, read, shape)) is not None:
             partners = found
         else:
-            self._kept.add(place)
+            self._keep(stored, shape, place)
             return stored
         new = [self._value(one, partners[at], shape.item(at), place) for at, one in enumerate(stored)]
         if is_set:
@@ -121,6 +148,8 @@ class Conversion:
         """List the sort keys of a value itself, of its text, and of what each class of the shape makes of it."""
         loaded = self._values.load(stored, shape)
         forms = [stored, str(loaded)]
+        if self._respells and type(stored) is str:
+            forms += [case(text) for text in (stored, stored.strip(), " ".join(stored.split())) for case in _CASES]
         for kind, _ in shape.options:
             if kind not in shape.models:
                 with suppress(*_NOT_CONVERTIBLE):

@@ -4,11 +4,20 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 from uuid import UUID, uuid4
 
 import pytest
-from pydantic import AliasChoices, AliasPath, BaseModel, ConfigDict, Field, create_model, model_validator
+from pydantic import (
+    AfterValidator,
+    AliasChoices,
+    AliasPath,
+    BaseModel,
+    ConfigDict,
+    Field,
+    create_model,
+    model_validator,
+)
 
 import zkv
 
@@ -74,6 +83,8 @@ class OwnInit(BaseModel):
 
 Renamed = create_model("Renamed", town=(str, Field(validation_alias=AliasChoices("town", "city"))))
 Strict = create_model("Strict", __config__=ConfigDict(extra="forbid"), id=int)
+Lower = create_model("Lower", name=Annotated[str, AfterValidator(str.lower)])
+Masked = create_model("Masked", name=Annotated[str, AfterValidator(lambda _: "***")])
 Crossed = create_model("Crossed", a=int, b=(int, Field(validation_alias="a")))
 
 
@@ -137,6 +148,8 @@ def test_import_of_the_module_fails(declare: Callable[[zkv.App], object], error:
         ([ByPythonName], {}, {"city": "Rome"}, "problem: things: no valid ByPythonName"),
         ([WithToken], {}, {"name": "Ann"}, "pending: things: store in the model's form"),
         ([WithToken, WithTokenAndLevel], {}, {"name": "Ann"}, "problem: things: WithToken cannot read a document"),
+        ([Lower], {}, {"name": "Ann"}, "pending: things: store the text that a read returns for Lower.name"),
+        ([Masked], {}, {"name": "Ann"}, "problem: things: a read changes the stored value of Masked.name"),
         ([User], {"indexes": ["name"]}, {"name": "Ann"}, "pending: things: build the index name_1"),
     ],
 )

@@ -148,8 +148,7 @@ def test_import_of_the_module_fails(declare: Callable[[zkv.App], object], error:
         ([ByPythonName], {}, {"city": "Rome"}, "problem: things: no valid ByPythonName"),
         ([WithToken], {}, {"name": "Ann"}, "pending: things: store in the model's form"),
         ([WithToken, WithTokenAndLevel], {}, {"name": "Ann"}, "problem: things: WithToken cannot read a document"),
-        ([Lower], {}, {"name": "Ann"}, "pending: things: store the text that a read returns for Lower.name"),
-        ([Masked], {}, {"name": "Ann"}, "problem: things: a read changes the stored value of Masked.name"),
+        ([Lower], {}, {"name": "Ann"}, "problem: things: a read changes the stored value of Lower.name"),
         ([User], {"indexes": ["name"]}, {"name": "Ann"}, "pending: things: build the index name_1"),
     ],
 )

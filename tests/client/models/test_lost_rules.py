@@ -208,16 +208,6 @@ def test_an_indexed_value_that_a_validator_changes_is_a_problem(index: Index) ->
         assert whats(problems)[1:] == ["the index rule lacks the value that a read returns"]
 
 
-def test_a_unique_text_gets_its_new_case_only_without_the_old_release() -> None:
-    release(shop := Shop(), User, unique()).insert_many([User(1, "A"), User(2, "B"), User(3, "b")])
-    users = release(shop, Lower, unique())
-    assert OLD_DUPLICATES in whats(migrate(users).problems)
-    assert users.raw.distinct("email") == ["A", "B", "b"]
-    assert [one.kind for one in migrate(users, check=True, stopped=True).problems] == ["duplicates"]
-    assert not migrate(users, stopped=True).passed
-    assert users.raw.distinct("email") == ["B", "a", "b"]
-
-
 @dataclass
 class LowerByHook(User):
     def __post_init__(self) -> None:

@@ -1,4 +1,4 @@
-"""A migration converts types, names, defaults and the case of texts, and keeps what else a validator would change."""
+"""A migration converts types, names and defaults, and keeps each stored value that a validator would change."""
 
 from contextlib import suppress
 from dataclasses import dataclass
@@ -99,13 +99,12 @@ class Tidy:
         (Tidy, "ann", "value", "Ann"),
     ],
 )
-def test_migration_stores_the_case_and_white_space_of_a_read(model: Any, stored: Any, path: str, read: str) -> None:
+def test_migration_erases_no_case_or_white_space(model: Any, stored: Any, path: str, read: str) -> None:
     things = holding(model, {"value": stored})
-    before, check = things.find_one(), migrate(things, is_check=True)
-    assert (check.passed, check.problems) == (False, [])
-    assert check.steps[-1].what.startswith("store the text that a read returns for ")
+    for is_check in (True, False):
+        assert [one.kind for one in migrate(things, is_check=is_check).problems] == ["misread"]
     assert things.raw.find_one()["value"] == stored
-    assert migrate(things).passed
+    things.replace_one({}, before := things.find_one())
     assert things.find({path: read}).to_list() == [before]
     assert migrate(things, is_check=True).passed
 

@@ -267,10 +267,8 @@ class CollectionRun:
             what = f"a read changes the stored value of {field}"
             if change is ReadChange.MISSED:
                 count(self._report.problems, "misread", what, _MISSED)
-            elif change is ReadChange.SHOWN:
+            else:
                 count(self._report.kept, "form", what, _KEPT)
-            elif outcome.has_new_form:
-                count(self._report.steps, "form", f"store the text that a read returns for {field}")
         if isinstance(rejection := outcome.rejection, Weakened):
             self._is_weakened = True
             count(self._report.problems, "weakened", rejection.problem, rejection.what)

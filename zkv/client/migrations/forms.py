@@ -1,10 +1,9 @@
 """The form in which a migration stores a document, for a collection with any number of models."""
 
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import Any, Final
 
-from zkv.client.models.conversion import ReadChange, ReadChanges
+from zkv.client.models.conversion import ReadChanges
 from zkv.client.models.methods import Declaration
 from zkv.documents.migrations import Rejected
 from zkv.documents.store.layout.bson_codec import Document, encode
@@ -32,31 +31,16 @@ def _deciding(models: Sequence[Declaration[Any]], document: Document) -> Sequenc
     return readers
 
 
-def in_form(models: Sequence[Declaration[Any]], document: Document, changes: ReadChanges | None = None) -> Document:
+def in_form(models: Sequence[Declaration[Any]], document: Document, kept: ReadChanges | None = None) -> Document:
     """Return the document in the form of the models that can read it. Raises Rejected if it has no such form.
 
-    `changes` gets the fields whose stored value a read changes.
+    `kept` gets the fields whose stored value stays although a read changes it.
     """
-    kept: ReadChanges = {}
-    document = _converted(models, document, kept, respells=False)
-    if ReadChange.MISSED in kept.values():
-        with suppress(Rejected):  # a read would change the new text again
-            left: ReadChanges = {}
-            document = _converted(models, _converted(models, document, {}, respells=True), left, respells=False)
-            kept = dict.fromkeys(kept, ReadChange.STORED) | left
-    if changes is not None:
-        changes |= kept
-    return document
-
-
-def _converted(
-    models: Sequence[Declaration[Any]], document: Document, kept: ReadChanges, *, respells: bool
-) -> Document:
     forms: dict[Declaration[Any], Document] = {}
     models, reasons = _deciding(models, document), []
     for model in models:
         try:
-            forms[model] = model.form.migrated(document, kept, respells=respells)
+            forms[model] = model.form.migrated(document, kept)
         except CodecError as error:
             reasons.append(str(error.__cause__ or error.what))
             if reads(model, document, is_wary=False):

@@ -2,11 +2,10 @@
 
 A validator can take a value from the clock, the host or chance, and no read shows whether it does. So a stored value is
 replaced only by what its annotation makes of it without any validator. Wherever a read returns something else, the
-stored value is kept. The exception is a text that a read returns with other case or white space: that result comes from
-the stored text. All values here are BSON.
+stored value is kept. All values here are BSON.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from enum import Enum
 from typing import Any, Final
@@ -22,28 +21,23 @@ from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.values import MISSING, sort_key
 
 _NOT_CONVERTIBLE: Final = (ValueError, TypeError, RuntimeError)  # pydantic raises the last for an unknown class
-_CASES: Final[tuple[Callable[[str], str], ...]] = (str, str.lower, str.upper, str.casefold, str.title, str.capitalize)
 
 
 class ReadChange(Enum):
-    """What becomes of a stored value that a read changes."""
+    """How filters treat a stored value that a read changes."""
 
-    SHOWN = 1  # it stays, and has another type than its field, so filters test what the model reads
-    MISSED = 2  # it stays, and filters test it as it is stored
-    STORED = 3  # the migration stores the text that the model reads
+    SHOWN = 1  # it has another type than its field, so filters test what the model reads
+    MISSED = 2  # filters test it as it is stored
 
 
 ReadChanges = dict[str, ReadChange]  # by `Model.field`
 
 
 class Conversion:
-    """Converts one document. It adds to `kept` each field whose stored value stays although a read changes it.
+    """Converts one document. It adds to `kept` each field whose stored value stays although a read changes it."""
 
-    With `respells`, a text gets the case and the white space that a read gives it.
-    """
-
-    def __init__(self, mapping: ModelMapping[Any], kept: ReadChanges, *, respells: bool) -> None:
-        self._mapping, self._kept, self._respells = mapping, kept, respells
+    def __init__(self, mapping: ModelMapping[Any], kept: ReadChanges) -> None:
+        self._mapping, self._kept = mapping, kept
         self._values = mapping.values()
         self._build = build
 
@@ -148,8 +142,6 @@ class Conversion:
         """List the sort keys of a value itself, of its text, and of what each class of the shape makes of it."""
         loaded = self._values.load(stored, shape)
         forms = [stored, str(loaded)]
-        if self._respells and type(stored) is str:
-            forms += [case(text) for text in (stored, stored.strip(), " ".join(stored.split())) for case in _CASES]
         for kind, _ in shape.options:
             if kind not in shape.models:
                 with suppress(*_NOT_CONVERTIBLE):

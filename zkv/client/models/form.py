@@ -113,14 +113,14 @@ class ModelForm(Generic[M]):
         known = self.is_steady if asks else lambda field: self._is_steady.get(field.default)
         return values_of_factories(self.mapping, path, known)
 
-    def migrated(self, document: Document, kept: ReadChanges | None = None, *, respells: bool = False) -> Document:
+    def migrated(self, document: Document, kept: ReadChanges | None = None) -> Document:
         """Return a document in the model's form, with its `_id` and its undeclared fields. See `Conversion`.
 
         Returns the same object if nothing changes. Raises CodecError if it is no valid model, or if the result would
         not be read as the same one.
         """
         model = self.mapping.read(document, is_wary=False)
-        conversion = Conversion(self.mapping, {} if kept is None else kept, respells=respells)
+        conversion = Conversion(self.mapping, {} if kept is None else kept)
         with self.mapping.refusing("a document cannot be stored in its model's form"):
             return conversion.document(document, model, self.lens(None, False).failing(document))
 

@@ -84,7 +84,6 @@ class OwnInit(BaseModel):
 Renamed = create_model("Renamed", town=(str, Field(validation_alias=AliasChoices("town", "city"))))
 Strict = create_model("Strict", __config__=ConfigDict(extra="forbid"), id=int)
 Lower = create_model("Lower", name=Annotated[str, AfterValidator(str.lower)])
-Masked = create_model("Masked", name=Annotated[str, AfterValidator(lambda _: "***")])
 Crossed = create_model("Crossed", a=int, b=(int, Field(validation_alias="a")))
 
 

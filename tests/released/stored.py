@@ -14,6 +14,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import bson
@@ -22,11 +23,13 @@ import redis
 
 import zkv
 from tests.cluster.backup_follower import Follower
+from tests.cluster.waits import wait_until
 from tests.released.clients import PASSWORD, YEARS, Clients, command, connected, error_code
 from tests.released.stored_app import CONTINUED, continue_format_7, fill_format_7, read_format_7
 from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
 
+NOT_REBUILT = 20  # the code with which an approximate unique index refuses a new string
 DOUBLE = "return 2 * tonumber(ARGV[1])"
 LIBRARY = "#!lua name=numbers\nredis.register_function('triple', function(keys, args) return 3 * tonumber(args[1]) end)"
 AFTER_THE_CURSOR = b"after the cursor"
@@ -229,7 +232,9 @@ def read_format_3(clients: Clients) -> dict[str, object]:
     by_index = shop.people.find({"age": 7, "tags": 1}).hint("age_-1_tags_1").sort("_id")
     found["by index"] = [document["_id"] for document in by_index]
     found["by index, sharded"] = shop.events.count_documents({"kind": 2}, hint="kind_1")
-    found["unique"] = error_code(lambda: shop.people.insert_one({"email": "p7@EXAMPLE.org"}))
+    insert_duplicate = partial(error_code, lambda: shop.people.insert_one({"email": "p7@EXAMPLE.org"}))
+    wait_until(lambda: insert_duplicate() != NOT_REBUILT, "the gateway has rebuilt an approximate index")
+    found["unique"] = insert_duplicate()
     found["validator"] = error_code(lambda: shop.people.insert_one({"age": 1}))
     found["script"] = clients.databases[0].evalsha(hashlib.sha1(DOUBLE.encode()).hexdigest(), 0, 21)
     return found

@@ -22,6 +22,7 @@ from zkv.core.formats import apps, tasks, tenants, upkeep
 from zkv.core.formats.queues import pause_key_of
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.catalogue.name_rules import is_temporary
+from zkv.documents.store.catalogue.placements import searched_key
 from zkv.documents.store.catalogue.view import View
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.operations import tenant_drops
@@ -52,7 +53,7 @@ class SavedApp:
         """Note which kinds of the app's rows the piece has, and the clocks and pauses of its queues."""
         records = upkeep.app_key(self._saved_name)
         for row in piece.rows if isinstance(piece, Rows) else ():
-            if row.key.startswith(records) and row.key != records:
+            if row.key.startswith(records) and row.key not in (records, searched_key(self._saved_name)):
                 self.placements[upkeep.app_key(self.name) + row.key.removeprefix(records)] = row.value
         jobs = self.moved(piece, results=False)
         self.clocks += saved_clocks(table, jobs)

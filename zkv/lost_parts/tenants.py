@@ -16,6 +16,7 @@ from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.commands import Delete, PutIf
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.catalogue.catalogue import name_in, read_rows
+from zkv.documents.store.catalogue.placements import searched_key
 from zkv.documents.store.layout import keys as k
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import Collection, decode_name_row
@@ -55,6 +56,7 @@ def repair_tenants(losses: Sequence[Loss], now_ms: int, report: Report) -> Steps
     partitions = sorted(filter(None, [apps.partition_of(prefix + b"t.") for prefix in prefixes]))
     for app in sorted(set(map(apps.app_in, partitions))):
         yield from directory.announce(app)
+        yield from requests.written([Delete(searched_key(app))])  # records of its names can be lost
     for partition in partitions:
         if any(loss.overlaps(*catalogue_span(partition)) for loss in losses):
             names = tenants.catalogue_prefix(partition) + b"n"

@@ -9,6 +9,8 @@ import zkv
 from zkv.cli.data.tenants import app as commands
 from zkv.cli.main import run
 from zkv.client.migrations import adoption
+from zkv.core.formats import upkeep
+from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.catalogue import placements
 from zkv.documents.store.catalogue.placements import Stored
 
@@ -247,3 +249,72 @@ def test_a_restored_tenant_shows_the_placement_in_an_empty_cluster(app, program,
     assert run(["restore", path, "--tenant", "billing/a", "--as", "c"]) == 0
     with pytest.raises(zkv.InvalidRequest, match=IS_PER_TENANT):
         program().collection("tickets").count_documents({})
+
+
+@pytest.fixture
+def crowded(app, monkeypatch) -> zkv.Database:
+    """The database of the tenant `a`. A sample shows only its first name, and a program has searched the others."""
+    monkeypatch.setattr(placements, "_SAMPLE_ROWS", 1)
+    database = app.client.documents("billing:a")
+    for name in ("a1", "a2"):
+        database[name].insert_one({})
+    assert app.collection("plans").count_documents({}) == 0
+    return database
+
+
+def forget_records(app: zkv.App) -> None:
+    """Leave the rows that a release without records has stored."""
+    records = upkeep.app_key("billing")
+    app.client.delete_range(start=records + b"\0", end=after_prefix(records), table="documents")
+
+
+def assert_refused(script: zkv.App) -> None:
+    tickets = script.collection("tickets")
+    for call in (lambda: tickets.count_documents({})), lambda: tickets.insert_one({}):
+        with pytest.raises(zkv.InvalidRequest, match=IS_PER_TENANT):
+            call()
+    assert [one.kind for one in script.migrate(check=True).problems] == ["placement"]
+
+
+@pytest.mark.parametrize(
+    "create",
+    [
+        lambda _, database: database.tickets.insert_one({}),
+        lambda _, database: list(database.a2.aggregate([{"$out": "tickets"}])),
+        lambda app, database: app.client.transact(lambda txn: database.tickets.within(txn).insert_one({})),
+    ],
+)
+def test_a_name_beyond_the_sample_is_refused_without_a_further_search(app, crowded, program, monkeypatch, create):
+    create(app, crowded)
+    monkeypatch.delattr(placements, "record_all_names")
+    assert_refused(program())
+
+
+@pytest.mark.parametrize("by_migration", [False, True])
+def test_names_without_records_are_searched_once(app, crowded, program, monkeypatch, by_migration):
+    crowded.tickets.insert_one({})
+    forget_records(app)
+    if by_migration:
+        program().migrate()
+    else:
+        assert_refused(program())
+    monkeypatch.delattr(placements, "record_all_names")
+    assert_refused(program())
+    program().collection("plans").insert_one({})
+
+
+def test_a_tenant_s_name_outlasts_the_shared_collection_that_it_was_copied_from(app, crowded, program):
+    shared = fill(app, per_tenant=False)
+    crowded.tickets.insert_one({})
+    assert program().collection("tickets").count_documents({}) == 1
+    shared.drop()
+    assert_refused(program())
+
+
+def test_a_restored_tenant_s_name_is_refused_beyond_the_sample(app, crowded, program, tmp_path):
+    crowded.tickets.insert_one({})
+    assert run(["backup", path := str(tmp_path / "a.zkv"), "--tenant", "billing/a"]) == 0
+    crowded.tickets.drop()
+    app.client.delete(placements.record_key("billing", "tickets"), table="documents")
+    assert run(["restore", path, "--tenant", "billing/a", "--as", "c"]) == 0
+    assert_refused(program())

@@ -16,6 +16,7 @@ from zkv.core.client.request import SCAN, KeyRequest
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.methods import CollectionMethods
+from zkv.documents.store.catalogue.placements import record_key
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import keys, limits
 from zkv.documents.store.layout.collection import Namespace
@@ -81,7 +82,7 @@ def refusal(shop: TenantShop, steps: Steps[Any]) -> DocumentError:
 def test_all_rows_of_a_tenant_lie_in_its_partition() -> None:
     shop = warm_shop()
     assert shop.all(shop.new_client(), filter={"number": 7}) == [{"_id": 1, "number": 7, "owner": "first"}]
-    own = set(shop.memory.keys) - {upkeep.app_key(APP)}
+    own = set(shop.memory.keys) - {upkeep.app_key(APP), record_key(APP, INVOICES.collection)}
     assert set(map(apps.partition_of, own)) == {tenants.partition_of(APP, "acme")}
     assert shop.run(shop.client.list_databases()) == []
 

@@ -8,6 +8,7 @@ from pymongo.errors import DuplicateKeyError, OperationFailure
 
 from zkv.core.formats.tenant_spellings import shown_database
 from zkv.documents.errors import Code
+from zkv.documents.store.catalogue.placements import record_key
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
@@ -27,6 +28,7 @@ def test_a_driver_uses_a_tenant_as_a_database():
         with driver.start_session() as session, session.start_transaction():
             acme.invoices.insert_one({"_id": 1, "number": 7, "plan": "gold"}, session=session)
             acme.payments.insert_one({"invoice": 1}, session=session)
+        assert all(client.get(record_key("billing", name), table="documents") for name in ("invoices", "payments"))
         with pytest.raises(DuplicateKeyError):
             acme.invoices.insert_one({"number": 7})
         acme.invoices.update_one({"number": 7}, {"$set": {"paid": True}})
@@ -48,6 +50,7 @@ def test_a_driver_uses_a_tenant_as_a_database():
                 assert f"{acme.name}." not in str(reply)
             assert len(list(acme.invoices.find(batch_size=2))) == 3
             portable.invoices.rename("renamed")
+            assert client.get(record_key("billing", "renamed"), table="documents")
             assert portable.renamed.delete_many({"number": {"$gt": 7}}).deleted_count == 2
             portable.renamed.rename("invoices")
         app.tenants.drop("acme")

@@ -46,14 +46,14 @@ def share(namespace: Namespace) -> Steps[None]:
     app, name = namespace
     what = f"tenants of app {app} have the collection {name}"
     advice = "stop the programs that declare it as per_tenant, and drop it in each tenant"
-    if name in (yield from placements.names_in_tenants(app, is_sample=False)):
+    if name in (yield from placements.names_in_tenants(app, is_sample=False)).found:
         raise NotPossible(what, advice=advice, effect="none")
     stored = yield from read_stored(namespace)
     if stored.record is None:
         return
     yield from requests.written([Delete(placements.record_key(app, name))])
     yield Pause(placements.TRUSTED_MS / 1_000)
-    if name in (yield from placements.names_in_tenants(app, is_sample=False)):
+    if name in (yield from placements.names_in_tenants(app, is_sample=False)).found:
         yield from requests.written([stored._replace(record=None).put(stored.record.value)])
         raise NotPossible(f"{what} again", advice=advice, effect="none")
     yield from requests.written([Delete(template_key(namespace))])  # an import would follow the tenants' models
@@ -69,6 +69,11 @@ class PlacementsRun:
     def misplaced(self, per_tenant: Mapping[str, bool]) -> Steps[set[str]]:
         """Record these declarations, and return the names that have the other placement. Each is a problem."""
         found = set()
+        if self._changes:
+            has_tenants, searched = upkeep.app_key(self._app), placements.searched_key(self._app)
+            rows = yield from read_rows([has_tenants, searched])
+            if rows[has_tenants] is not None and rows[searched] is None:  # it spares a program's call that search
+                self._in_tenants = yield from placements.record_all_names(self._app)
         for name, is_per_tenant in list(per_tenant.items()):
             try:
                 stored = yield from read_stored(Namespace(self._app, name))
@@ -83,7 +88,8 @@ class PlacementsRun:
         return found
 
     def _require_shared(self, stored: Stored) -> Steps[None]:
-        if stored.state == PER_TENANT or (stored.shared is None and (yield from self._is_in_tenants(stored))):
+        is_taken = stored.shared is None and (stored.record is not None or (yield from self._is_in_tenants(stored)))
+        if is_taken or stored.state == PER_TENANT:
             raise _Misplaced(placements.is_per_tenant(stored.namespace))
 
     def _make_per_tenant(self, stored: Stored) -> Steps[bool]:
@@ -101,7 +107,7 @@ class PlacementsRun:
         if source is None:
             raise _Misplaced(placements.is_shared(stored.namespace))
         writes = yield from read_writes(source)
-        if stored.record is not None and stored.record.value not in (ADOPTED, adopted_at(writes)):
+        if stored.state and stored.record is not None and stored.record.value not in (ADOPTED, adopted_at(writes)):
             advice = "stop its writers and repeat `zkv tenants adopt`, or drop it if the tenants' copies are right"
             raise _Misplaced(NotPossible("the shared collection has changed since its adoption", advice=advice))
         also: list[AtomicOperation] = [stored.put(PER_TENANT), *writes]
@@ -117,7 +123,7 @@ class PlacementsRun:
         if (yield from read_row(upkeep.app_key(self._app))) is None:
             return False
         if self._in_tenants is None:
-            self._in_tenants = yield from placements.names_in_tenants(self._app, is_sample=False)
+            self._in_tenants = (yield from placements.names_in_tenants(self._app, is_sample=False)).found
         return stored.namespace.collection in self._in_tenants
 
 

@@ -29,7 +29,7 @@ from zkv.documents.store.catalogue.collection_cache import CollectionCache, Inhe
 from zkv.documents.store.catalogue.gates import Gate
 from zkv.documents.store.catalogue.index_library_versions import for_new_collection, id_index
 from zkv.documents.store.catalogue.name_rules import check_database, check_name, check_new_name, is_temporary
-from zkv.documents.store.catalogue.placements import Placements
+from zkv.documents.store.catalogue.placements import Placements, record_use
 from zkv.documents.store.catalogue.reads import has_index_row, listed_names, read_collection, read_row
 from zkv.documents.store.catalogue.reads import incomplete as incomplete
 from zkv.documents.store.catalogue.reads import name_in as name_in
@@ -390,6 +390,7 @@ class Catalogue:
             if source.database != target.database:
                 operations += reused_names.departure_rows(collection, stamp, EARLIER_NAME_TTL_MS)
             losers = [collection] if other is None else [collection, other]
+            yield from record_use(target, self.placements)
             if (yield from self._change(collection, operations, renames=True, losers=losers)):
                 self.forget(target)
                 return other
@@ -507,6 +508,7 @@ class Catalogue:
             checks = [*site.checks, *unused_id_checks(new.id)]
             if self.placements is not None:
                 checks += yield from self.placements.before_creation(namespace)
+            yield from record_use(namespace, self.placements)
             work = due_records.of_work(new) if is_temporary(namespace) else []
             if (yield from self.write([put, *checks, *_root_marks(new), *gain, *index_rows(new), *work, *declared])):
                 return True

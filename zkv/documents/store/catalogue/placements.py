@@ -2,48 +2,56 @@
 
 A name is shared while the app has a shared collection with it. A name that tenants have needs the row `record_key`,
 because nobody can ask all tenants. That row lies beside the shared name row, so one request reads both, and each of
-the two is created only while the other one is absent. Drivers, restores and older programs write no record, so a name
-without either row is looked for among the first tenants of each partition.
+the two is created only while the other one is absent. Drivers and restores reach both placements, so their record is
+only USED. Stored data can lack records, so a name without either row is looked for among the first tenants of each
+partition. If there are more, one complete search records all names, and leaves the row `searched_key`.
 
-Only the handles of apps follow these rules, and only when they read a name row or create one. The other handles of
+Only the handles of apps are refused, and only when they read a name row or create one. The other handles of
 their client fill the same cache, so they note which of its collections an app would refuse.
 """
 
 import re
-from collections.abc import Callable, Container, Hashable, Mapping
+from collections.abc import Callable, Container, Hashable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.shard.atomic_batch import CheckVersion
-from zkv.core.shard.commands import PutIf
+from zkv.core.shard.commands import Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.environment import Environment
 from zkv.documents.store.catalogue.eviction import trim
 from zkv.documents.store.catalogue.name_rules import is_temporary
-from zkv.documents.store.catalogue.reads import read_collection, read_rows
+from zkv.documents.store.catalogue.reads import read_collection, read_row, read_rows
 from zkv.documents.store.catalogue.templates import Template, read_template, template_key
 from zkv.documents.store.catalogue.tenancy import Tenancy
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import name_key
 from zkv.documents.store.layout.requests import Steps
-from zkv.errors import AccessDeniedError, InvalidRequest, NoSuchTable, OutOfDiskSpace
+from zkv.errors import AccessDeniedError, InvalidRequest, NoSuchTable, OutOfDiskSpace, QuotaExceeded
 
-# The values of a record. The last two count only while the shared collection exists.
+# The values of a record. Each forbids a new shared collection. The last two count only while one exists.
+USED: Final = b"u"  # a tenant has got the name without an app; an existing shared collection stays shared
 PER_TENANT: Final = b"t"
 COPYING: Final = b"c"  # an adoption has begun, so the copies in the tenants can be incomplete
 ADOPTED: Final = b"a"  # both placements serve until a migration; a digest of the verified source can follow
 
 TRUSTED_MS = 10_000  # a process relies so long on a record that it has read; `share` waits for that
 _SAMPLE_ROWS: Final = 128  # of each partition
+_RECORDED_TOGETHER: Final = 100
 
 
 def record_key(app: str, name: str) -> bytes:
     """The key of the row that says that the tenants of an app have collections with this name."""
     return upkeep.app_key(app) + name.encode()
+
+
+def searched_key(app: str) -> bytes:
+    """The key of the row that says that all names in the tenants of an app have records."""
+    return upkeep.app_key(app) + b"\0"
 
 
 class Stored(NamedTuple):
@@ -55,8 +63,8 @@ class Stored(NamedTuple):
 
     @property
     def state(self) -> bytes:
-        """PER_TENANT, COPYING or ADOPTED, or b"" if there is no record."""
-        if self.record is None:
+        """PER_TENANT, COPYING or ADOPTED, or b"" if no app or adoption has written a record."""
+        if self.record is None or self.record.value == USED:
             return b""
         return PER_TENANT if self.shared is None else self.record.value[:1]
 
@@ -77,21 +85,57 @@ def read_stored(namespace: Namespace) -> Steps[Stored]:
     return Stored(namespace, rows[keys[0]], rows[keys[1]])
 
 
-def names_in_tenants(app: str, *, is_sample: bool) -> Steps[frozenset[str]]:
+class Names(NamedTuple):
+    """The names of the collections that a search has found in the tenants of an app."""
+
+    found: frozenset[str]
+    is_complete: bool
+
+
+def names_in_tenants(app: str, *, is_sample: bool) -> Steps[Names]:
     """List the names of the collections of all tenants, or of the first ones in each partition."""
 
-    def names_in(partition: str) -> Steps[set[str]]:
+    def names_in(partition: str) -> Steps[Names]:
         prefix, position = tenants.catalogue_prefix(partition) + b"n", None
         limit, names = _SAMPLE_ROWS if is_sample else limits.PAGE_ROWS, set[str]()
         with suppress(NoSuchTable):
             while True:
                 page = yield requests.scan_page(prefix, after_prefix(prefix), limit=limit, position=position)
                 names.update(key.partition(b"\0")[2].decode() for key, _, _ in page.rows)
-                if is_sample or (position := page.position) is None:
+                if (position := page.position) is None or is_sample:
                     break
-        return names
+        return Names(frozenset(names), position is None)
 
-    return frozenset[str]().union(*(yield from concurrently([names_in(one) for one in apps.partitions(app)])))
+    parts = yield from concurrently([names_in(one) for one in apps.partitions(app)])
+    return Names(frozenset[str]().union(*[one.found for one in parts]), all(one.is_complete for one in parts))
+
+
+def record_names(app: str, names: Iterable[str]) -> Steps[None]:
+    """Give each of these names of tenants' collections a record, unless it has one. This precedes their creation."""
+    keys = [record_key(app, name) for name in sorted(names) if not is_temporary(Namespace(app, name))]
+    for start in range(0, len(keys), _RECORDED_TOGETHER):
+        while True:
+            rows = yield from read_rows(keys[start : start + _RECORDED_TOGETHER])
+            puts = [PutIf(key, USED, 0) for key, row in rows.items() if row is None]
+            if not puts or (yield from requests.written(puts)).failed is None:
+                break
+
+
+def record_use(namespace: Namespace, placements: "Placements | None") -> Steps[None]:
+    """Record a name that a collection is about to get, if that is in a tenant. A gateway has no `placements`."""
+    app = tenants.app_of_database(namespace.database)
+    if app != namespace.database and not (placements and placements.is_recorded(Namespace(app, namespace.collection))):
+        steps = record_names(app, [namespace.collection])
+        yield from steps if placements is None or placements.outside is None else placements.outside(steps)
+
+
+def record_all_names(app: str) -> Steps[frozenset[str]]:
+    """Search all tenants, record their names if this client can write, and return them."""
+    names = (yield from names_in_tenants(app, is_sample=False)).found
+    with suppress(AccessDeniedError, OutOfDiskSpace, QuotaExceeded):
+        yield from record_names(app, names)
+        yield from requests.written([Put(searched_key(app), b"")])
+    return names
 
 
 def is_per_tenant(namespace: Namespace) -> InvalidRequest:
@@ -156,6 +200,7 @@ class Placements(NamedTuple):
             return found
         key, has_tenants = record_key(*namespace), upkeep.app_key(app)
         rows: dict[bytes, Row | None] = dict.fromkeys([key] if self.outside or not self.refuses else [key, has_tenants])
+        sample = self.known.samples.get(app)  # one from after the read could rely on a later record
         found = yield from read_collection(namespace, tenancy, rows)
         record = rows[key]
         if record is not None and (found is None or record.value == PER_TENANT):
@@ -164,7 +209,8 @@ class Placements(NamedTuple):
                 raise is_per_tenant(namespace)
         else:
             self.known.misplaced.discard(namespace)
-        if found is None and self.refuses:
+        # A process samples once. It does so again before it refuses, and if the sample is old at a creation.
+        if found is None and self.refuses and (sample is None or namespace.collection in sample[1]):
             yield from self._outside(self._require_none_in_tenants(namespace, rows))
         return found
 
@@ -197,6 +243,10 @@ class Placements(NamedTuple):
         trim(self.known.templates, limits.CACHED_COLLECTIONS)
         return recent
 
+    def is_recorded(self, namespace: Namespace) -> bool:
+        """Whether this client has lately seen the record of a name."""
+        return namespace in self.known.per_tenant_ms and self._is_recent(self.known.per_tenant_ms[namespace])
+
     def require_per_tenant(self, namespace: Namespace, *, is_used: bool = False, creates: bool = False) -> Steps[None]:
         """Raise InvalidRequest if the name is shared.
 
@@ -219,7 +269,7 @@ class Placements(NamedTuple):
                 return
             if stored.shared is not None and not is_used:
                 names = yield from names_in_tenants(namespace.database, is_sample=True)
-                if namespace.collection not in names:
+                if namespace.collection not in names.found:
                     raise is_shared(namespace)
             try:
                 if (yield from stored.change(PER_TENANT if stored.shared is None else ADOPTED)):
@@ -232,16 +282,20 @@ class Placements(NamedTuple):
         trim(self.known.per_tenant_ms, limits.CACHED_COLLECTIONS)
 
     def _require_none_in_tenants(self, namespace: Namespace, rows: Mapping[bytes, Row | None]) -> Steps[None]:
-        """A process samples once. It does so again before it refuses, and if the sample is old at a creation."""
+        """Raise InvalidRequest if a tenant has this name, which has had no record. `rows` were read with that."""
         app, name = namespace
-        if app in self.known.samples and name not in self.known.samples[app][1]:
-            return
         key, began_ms = upkeep.app_key(app), self.environment().now_ms
-        if (rows if key in rows else (yield from read_rows([key])))[key] is not None:
-            names = yield from names_in_tenants(app, is_sample=True)
-            self.known.samples[app] = began_ms, names
-            if name in names:
+        if (rows if key in rows else (yield from read_rows([key])))[key] is None:
+            return
+        names, is_complete = yield from names_in_tenants(app, is_sample=True)
+        if not (is_complete or name in names):
+            if (yield from read_row(searched_key(app))) is None:
+                names = yield from record_all_names(app)
+            elif (yield from read_row(record_key(app, name))) is not None:  # another client has just searched
                 raise is_per_tenant(namespace)
+        self.known.samples[app] = began_ms, names
+        if name in names:
+            raise is_per_tenant(namespace)
 
     def _is_recent(self, ms: int) -> bool:
         return 0 <= self.environment().now_ms - ms < TRUSTED_MS

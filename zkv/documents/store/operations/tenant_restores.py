@@ -22,6 +22,7 @@ from zkv.core.shard.key_layout import Row
 from zkv.documents.store.catalogue import due_records
 from zkv.documents.store.catalogue.catalogue import index_rows, random_bytes, read_rows
 from zkv.documents.store.catalogue.leases import Lease
+from zkv.documents.store.catalogue.placements import record_names
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.layout import keys as k
 from zkv.documents.store.layout import limits, requests
@@ -110,6 +111,7 @@ class TenantRestore:
         """
         collections = [new for _, new in self._moves.values()]
         names = {k.name_key(*new.namespace): encode_name_row(new) for new in collections}
+        yield from record_names(self.target.app, [new.namespace.collection for new in collections])
         also: list[AtomicOperation] = [Delete(self._mark, self._mark_version)]
         for new in collections:
             also += [*index_rows(new), *due_records.of_restored(new)]

@@ -32,7 +32,7 @@ def name() -> str:
     return f"shop{next(NAMES)}"
 
 
-def listing(owner: Any, runs: Iterator[int], **options: Any) -> Any:
+def listing(owner: Any, runs: Iterator[object], **options: Any) -> Any:
     """With this lease, a claim that is left behind fails the test."""
     return owner.memoize(ttl_s=600, name="listing", lease_s=600, wait_s=5, **options)(lambda seller, page: next(runs))
 
@@ -113,6 +113,13 @@ def test_new_group_reaches_a_running_computation(client: zkv.Client, name: str) 
     new = listing(client.app(name), runs, group="seller")
     old = client.app(name).memoize(ttl_s=600, name="listing")(compute)
     assert [old("acme", 1), old("acme", 1)] == [1, 2]
+
+
+def test_new_group_reaches_a_large_result(client: zkv.Client, name: str) -> None:
+    old = listing(client.app(name), iter(["a" * 2_000_000, "b"]))
+    assert len(old("acme", 1)) == len(old("acme", 1)) == 2_000_000
+    listing(client.app(name), count(), group="seller").invalidate_group("acme")
+    assert old("acme", 1) == "b"
 
 
 def test_group_reaches_the_results_from_while_its_record_was_evicted(client: zkv.Client, name: str) -> None:

@@ -17,6 +17,7 @@ from pydantic import (
     Field,
     create_model,
     model_validator,
+    validate_call,
 )
 
 import zkv
@@ -122,6 +123,10 @@ def test_refused_declarations_are_all_listed(app: zkv.App, *, per_tenant: bool) 
     assert {name: details[name] for name, text in expected.items() if text not in details[name]} == {}
 
 
+def price(item: str) -> int:
+    return len(item)
+
+
 @pytest.mark.parametrize(
     ("declare", "error", "text"),
     [
@@ -131,6 +136,7 @@ def test_refused_declarations_are_all_listed(app: zkv.App, *, per_tenant: bool) 
         (lambda app: app.aio.client.documents("a").collection("b", User, as_stored=True), zkv.InvalidRequest, "`raw`"),
         (lambda app: app.collection("things", Crossed), zkv.InvalidRequest, "AliasChoices"),
         (lambda app: app.collection("things", OwnInit), zkv.InvalidRequest, "validate_by_name"),
+        (lambda app: app.memoize(ttl_s=1)(validate_call(price)), zkv.InvalidRequest, "its wrapper captures"),
     ],
 )
 def test_import_of_the_module_fails(declare: Callable[[zkv.App], object], error: Any, text: str) -> None:

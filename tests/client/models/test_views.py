@@ -78,6 +78,7 @@ def test_filter_tests_what_a_read_returns(tickets: Any, filter: Any, ids: list[i
     [
         lambda one: one.find(sort=[("due", 1), ("id", -1)]).to_list(),
         lambda one: one.find({"note": None}, sort=[("state", -1), ("id", 1)], skip=1, limit=1).to_list(),
+        lambda one: one.find({"state": "open"}, sort=[("$natural", -1)]).to_list(),
         lambda one: one.find_one(sort=[("price", -1), ("places.city", -1)]),
         lambda one: [one.distinct(key) for key in ("state", "due", "price", "note", "places.city")],
         lambda one: one.aggregate([]).to_list(),

@@ -66,6 +66,8 @@ def _necessary(form: Form, spec: _Spec) -> Iterator[_Spec]:
 
 
 def _sorting(form: Form, order: _Spec) -> list[Any]:
+    if "$natural" in order:  # it names no field
+        return [{"$sort": order}]
     lens = form.lens(frozenset(order), True)
 
     def add(documents: Iterable[Document]) -> Iterator[Document]:

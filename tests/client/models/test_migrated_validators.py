@@ -146,6 +146,21 @@ def test_text_without_one_stored_form_is_a_problem(fields: list[Any], path: str)
     assert handles[0].raw.find_one() == stored
 
 
+@pytest.mark.parametrize(
+    ("annotation", "value", "path"),
+    [
+        (list[set[str]], [{"b"}, {"c"}], "value.$[]"),
+        (list[dict[str, set[str] | None]], [{"x": {"b"}}, {"x": {"c"}}], "value.$[].x"),
+    ],
+)
+def test_order_of_the_sets_in_a_list_is_no_problem(annotation: Any, value: Any, path: str) -> None:
+    model = create_model("Thing", value=annotation)
+    things = database(Shop()).collection("things", model)
+    things.insert_one(model(value=value))
+    things.update_one({}, {"$addToSet": {path: "a"}})
+    assert migrate(things, is_check=True).passed
+
+
 def test_value_that_filters_convert_is_only_listed() -> None:
     tags = Annotated[list[str], BeforeValidator(lambda one: one.split() if type(one) is str else one)]
     things = holding(create_model("Thing", tags=tags), {"tags": "a b"})

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from zkv.client.models.building import by_either_library
 from zkv.client.models.shapes import Shape, fields_in
-from zkv.client.models.values import Values
+from zkv.client.models.values import StoredSet, Values
 from zkv.documents.values import MISSING, sort_key
 
 
@@ -99,7 +99,7 @@ def _differences(read: Any, shown: Any, path: tuple[Any, ...] = ()) -> Iterator[
         for name in read.keys() & shown.keys():
             yield from _differences(read[name], shown[name], (*path, name))
     elif isinstance(read, list) and isinstance(shown, list) and len(read) == len(shown):
-        for at, one in enumerate(read):
+        for at, one in enumerate(sorted(read, key=sort_key) if isinstance(shown, StoredSet) else read):
             yield from _differences(one, shown[at], (*path, at))
     elif sort_key(read) != sort_key(shown):
         yield path

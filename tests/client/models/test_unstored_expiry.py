@@ -74,7 +74,18 @@ def test_each_call_that_matches_it_is_refused_until_the_migration(case: str) -> 
     assert shop.run(ttl_indexes.expire(shop.client._state, layout(shop))) == 1
 
 
-@pytest.mark.parametrize("stored", [{"at": NEW.isoformat()}, {"at": "2100-01-01T00:00:00"}, {"at": None}])
+def test_time_without_a_zone_is_refused_until_it_is_corrected() -> None:
+    _, logins = logins_with({"at": "1971-01-01T00:00:00"})
+    for call in CALLS:
+        with pytest.raises(zkv.DocumentError, match=r"_id 0 .*without a time zone"):
+            call(logins)
+    assert logins.count_documents({"token": "b"}) == 1
+    assert [one.examples for one in migrate(logins, is_check=True).problems] == [["0"]]
+    logins.raw.update_one({"_id": 0}, {"$set": {"at": NEW}})
+    assert logins.count_documents({}) == 2
+
+
+@pytest.mark.parametrize("stored", [{"at": NEW.isoformat()}, {"at": None}])
 def test_document_whose_time_has_not_passed_is_found(stored: dict[str, Any]) -> None:
     _, logins = logins_with(stored)
     assert (logins.find_one({"id": 0}).token, logins.count_documents({}), logins.distinct("token")) == ("a", 2, [*"ab"])

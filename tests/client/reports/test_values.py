@@ -357,6 +357,12 @@ def test_expired_documents_are_hidden_also_before_the_index_is_built(app: zkv.Ap
     stored.insert_many([{"_id": id, "total": 1, "made": text} for id, text in texts.items()])
     assert rows(report) == [(0,), (2,), (4,)]
 
+    stored.update_one({"_id": 3}, {"$set": {"made": "2020-01-01T00:00:00"}})
+    with pytest.raises(zkv.CodecError, match="may have expired"):
+        rows(report)
+    stored.delete_one({"_id": 3})
+    assert rows(report) == [(0,), (2,), (4,)]
+
 
 def _later(read: Any, by_ms: int) -> Any:
     def read_ms(self: object) -> Any:

@@ -19,6 +19,7 @@ from zkv.client.reports.decimals import Digits, widest
 from zkv.client.reports.instances import duckdb
 from zkv.documents.scalars.types import shown
 from zkv.documents.store.following.batches import Part, Rows
+from zkv.documents.store.following.expiry_times import UNKNOWN_MS
 from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.errors import CodecError
 
@@ -47,6 +48,7 @@ class StoredTable:
         self._view: str | None = None  # the type of its decimals
         self._suspects: set[str] = set()  # the columns that can have misfits
         self._first_expiry: int | None = None
+        self._may_have_unknown_expiry = False
 
     @property
     def may_be_too_wide(self) -> bool:
@@ -83,7 +85,7 @@ class StoredTable:
             self._first_expiry = self._execute(f"SELECT min(expires) FROM {self._name}")[0][0]
 
     def require_fit(self, columns: Iterable[Column]) -> None:
-        """Raise CodecError if a document has a value that does not fit one of these columns."""
+        """Raise CodecError if a document has a value that does not fit one of these columns, or may have expired."""
         for name in [one.name for one in columns if one.name in self._suspects]:
             place = next(place for place, one in self._columns.items() if one.name == name)
             for (what,) in self._execute(
@@ -92,6 +94,12 @@ class StoredTable:
                 advice = "correct it through the collection's `raw` or a migration, or leave the column out"
                 raise CodecError(what, table=self.need.table.name, advice=advice)
             self._suspects.remove(name)
+        if self._may_have_unknown_expiry:
+            if self._execute(f"SELECT 1 FROM {self._name} WHERE expires = $1 LIMIT 1", UNKNOWN_MS):
+                what = "a document may have expired, because a TTL index has a value that the model cannot compare"
+                advice = "correct it through the collection's `raw` or a migration; `zkv migrate --check` lists its id"
+                raise CodecError(what, table=self.need.table.name, advice=advice)
+            self._may_have_unknown_expiry = False
 
     def show(self, digits: Digits | None) -> None:
         """Let the view have all columns in their order. `digits` cover the decimals that a report reads, if any."""
@@ -125,6 +133,7 @@ class StoredTable:
         texts = [json.dumps(misfits[at]) if at in misfits else None for at in range(len(documents))]
         if dates := [one for one in (*(expires or ()), self._first_expiry) if one is not None]:
             self._first_expiry = min(dates)
+            self._may_have_unknown_expiry |= UNKNOWN_MS in dates
         own = repeat(part.number), repeat(part.tenant if self._has_tenant else None), expires or repeat(None), texts
         made = map(self._row, _hashed(part, rows.keys), *own, *values)
         return compress(made, [one is not None for one in documents]) if None in documents else made

@@ -4,7 +4,8 @@ A document has expired if it is in a ready TTL index with a date that is at leas
 the earliest date counts. Other values never expire. A handle that declares a TTL index counts it before it is ready.
 
 Only stored values count. If a document has expired only in a caller's form, its deletion could lose what another model
-still reads, and no deleter would follow a caller that hid it. So that caller's query is refused.
+still reads, and no deleter would follow a caller that hid it. So that caller's query is refused, as it is if the
+form has a value there that cannot be compared, such as a time without its zone.
 """
 
 from collections.abc import Callable, Sequence
@@ -68,22 +69,27 @@ class Expiry:
         return [not self.has(document) for document in decoded_page(page, self._paths)]
 
     def has_in(self, form: Form | None, document: Document) -> bool:
-        """Whether a stored document has expired, as it is stored or in this form."""
+        """Whether a stored document has expired as it is stored, or may have expired in this form."""
         if self.has(document):
             return True
         if form is None or (lens := form.lens(self._paths, True)).passes((document,)):
             return False
         try:
             return self.has(lens.shown(document))
-        except DocumentError:  # it has no date to compare, such as a time without its zone; a migration reports that
-            return False
+        except DocumentError:
+            return True
 
     def require_live_in(self, form: Form | None, page: Sequence[Stored]) -> None:
-        """Raise DocumentError if one of these live documents has expired in the form."""
-        if form is None or form.lens(self._paths, True).passes(list(decoded_page(page, self._paths))):
+        """Raise DocumentError if one of these live documents may have expired in the form."""
+        if form is None or (lens := form.lens(self._paths, True)).passes(list(decoded_page(page, self._paths))):
             return
         for document in decoded_page(page, None):
-            if self.has_in(form, document):
+            try:
+                read = lens.shown(document)
+            except DocumentError as error:
+                what = f"the document with the _id {shown(document['_id'])} may have expired"
+                raise DocumentError(f"{what}: {error.what}", error.code) from None
+            if self.has(read):
                 what = f"the document with the _id {shown(document['_id'])} has expired only as its model reads it"
                 advice = "run `zkv migrate` to store those values and let it be deleted, or change it through `raw`"
                 raise DocumentError(f"{what}, by a default or a conversion; {advice}", Code.IllegalOperation)

@@ -1,9 +1,9 @@
 """Computes when stored documents expire, so that a copy can hide them at any later time (rule 111)."""
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from datetime import datetime
 from functools import partial
+from typing import Final
 
 from bson.datetime_ms import DatetimeMS
 
@@ -19,6 +19,8 @@ from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.values.order import milliseconds
 from zkv.documents.values.paths import lookup
 
+UNKNOWN_MS: Final = 2**63 - 1  # no clock reaches it
+
 
 def expiry_times(
     collection: Collection, documents: Sequence[bytes], awaited: Sequence[Index] = (), form: Form | None = None
@@ -26,7 +28,7 @@ def expiry_times(
     """Return for each document the first millisecond at which `Expiry` hides it, or None if it never does.
 
     The result is None if the collection has no TTL index, and none is `awaited`. A copy loses nothing, so it also hides
-    a document that has expired only in the `form`.
+    a document that has expired only in the `form`. The time is UNKNOWN_MS if the form's value cannot be compared.
     """
     indexes = [*filter(is_ttl, collection.ready_indexes), *awaited]
     if not indexes:
@@ -41,8 +43,10 @@ def expiry_times(
     def first(stored: Document) -> int | None:
         found = times(stored)
         if lens is not None and not lens.passes((stored,)):
-            with suppress(DocumentError):  # a report that reads that value fails
+            try:
                 found += times(lens.shown(stored))
+            except DocumentError:
+                found.append(UNKNOWN_MS)
         return min(found, default=None)
 
     return [first(one) for one in map(decode, documents)]

@@ -75,11 +75,13 @@ async def write_transaction(calm: CalmCluster, name: bytes, delay_ms: int = 0) -
             txn.put(b"%b %d" % (name, number), name)
 
 
-@pytest.mark.parametrize("iterates_first", [False, True])
+@pytest.mark.parametrize(("iterates_first", "begins"), [(False, False), (True, False), (True, True)])
 def test_feed_without_begin_divides_no_transaction_and_has_the_later_ones_of_its_client(
-    calm: CalmCluster, iterates_first: bool
+    calm: CalmCluster, iterates_first: bool, begins: bool
 ) -> None:
     async def values(feed: AsyncChangeIterator) -> Counter[bytes | None]:
+        if begins:  # in another task, for which the caller of `watch` does not wait
+            await feed.begin()
         return Counter([change.value async for change in feed])
 
     async def watch(delay_ms: int) -> Counter[bytes | None]:

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, NamedTuple, TypeAlias
 
 from zkv.core.client.changefeeds.changefeed import ChangesRequest
-from zkv.core.client.request import KeyRequest, Request
+from zkv.core.client.request import CommitRequest, KeyRequest, Request
 from zkv.errors import Timeout, Unavailable
 
 Ask: TypeAlias = Callable[[Request[Any], "asyncio.Future[Any]", int, int, int], None]  # see `AsyncIo._start`
@@ -19,6 +19,7 @@ Ask: TypeAlias = Callable[[Request[Any], "asyncio.Future[Any]", int, int, int], 
 class _Start(NamedTuple):
     table: str
     future: "asyncio.Future[Any]"
+    task: object  # that has called `watch`
 
 
 class _Call(NamedTuple):
@@ -42,8 +43,12 @@ class HeldCalls:
         self._tables: Counter[str] = Counter()  # of the starts in the queue
 
     def hold(self, table: str, future: "asyncio.Future[Any]") -> Callable[[], None]:
-        """Hold later calls until this start has ended. The returned function cancels that if nothing waits yet."""
-        start = _Start(table, future)
+        """Hold later calls until this start has ended.
+
+        The returned function cancels that if nothing waits yet, and if the same task calls it. Otherwise this task
+        could go on to a write without waiting for the start.
+        """
+        start = _Start(table, future, asyncio.current_task(self._loop))
         self.queue.append(start)
         self._tables[table] += 1
         self.submit = self._submit
@@ -60,14 +65,21 @@ class HeldCalls:
     def _submit(
         self, request: Request[Any], future: "asyncio.Future[Any]", deadline_ms: int, now_ms: int, open_max: int
     ) -> None:
-        if isinstance(request, ChangesRequest) or (isinstance(request, KeyRequest) and not self._tables[request.table]):
+        if not self._must_wait(request):
             self._send(request, future, deadline_ms, now_ms, open_max)
         else:
             timer = self._loop.call_later((deadline_ms - now_ms) / 1_000, _fail, future, _late)
             self.queue.append(_Call(request, future, deadline_ms, timer))
 
+    def _must_wait(self, request: Request[Any]) -> bool:
+        if isinstance(request, KeyRequest):
+            return self._tables[request.table] > 0
+        if isinstance(request, CommitRequest):
+            return any(self._tables[table] > 0 for table, _ in request.items)
+        return not isinstance(request, ChangesRequest)
+
     def _withdraw(self, start: _Start) -> None:
-        if self.queue and self.queue[-1] is start:
+        if self.queue and self.queue[-1] is start and start.task is asyncio.current_task(self._loop):
             self.queue.pop()
             self._tables[start.table] -= 1
             self._advance()

@@ -16,12 +16,13 @@ from zkv.core.client.request import SCAN, KeyRequest
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.methods import CollectionMethods
-from zkv.documents.store.catalogue.placements import record_key
+from zkv.documents.store.catalogue.placements import record_key, record_names
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import keys, limits
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.parallel import at_once
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.operations.upkeep_duties import apps_with_tenants
 from zkv.documents.store.spreading import cut_requests
 from zkv.errors import NoSuchTenant
 
@@ -85,6 +86,18 @@ def test_all_rows_of_a_tenant_lie_in_its_partition() -> None:
     own = set(shop.memory.keys) - {upkeep.app_key(APP), record_key(APP, INVOICES.collection)}
     assert set(map(apps.partition_of, own)) == {tenants.partition_of(APP, "acme")}
     assert shop.run(shop.client.list_databases()) == []
+
+
+def test_the_list_of_apps_skips_the_records_of_names(monkeypatch: pytest.MonkeyPatch) -> None:
+    shop = TenantShop()
+    shop.create("acme", "billing2")
+    for app in (APP, "billing2"):
+        shop.run(record_names(app, [f"import{number}" for number in range(50)]))
+    for name in ("PAGE_ROWS", "FIRST_PAGE_ROWS"):
+        monkeypatch.setattr(limits, name, 5)
+    before = shop.memory.requests
+    assert shop.run(apps_with_tenants()) == [APP, "billing2"]
+    assert shop.memory.requests - before <= 3
 
 
 def test_a_tenant_without_the_collection_reads_as_empty() -> None:

@@ -11,7 +11,8 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from zkv.core.formats import apps, tenants, upkeep
-from zkv.documents.store.catalogue.catalogue import read_rows, rows_with_prefix
+from zkv.core.shardmap.partitioner import after_prefix
+from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.leases import Lease
 from zkv.documents.store.catalogue.rotation import Rotation
 from zkv.documents.store.catalogue.state import StoreState
@@ -130,11 +131,19 @@ class Upkeep:
 
 def apps_with_tenants(app: str | None = None) -> Steps[list[str]]:
     """List the apps that have had a tenant, among all or only this one."""
-    if app is None:
-        keys = [key for key, _, _ in (yield from rows_with_prefix(upkeep.APPS_WITH_TENANTS))]
-        return [name for key in keys if (name := upkeep.app_in(key))]
-    key = upkeep.app_key(app)
-    return [] if (yield from read_rows([key]))[key] is None else [app]
+    if app is not None:
+        key = upkeep.app_key(app)
+        return [] if (yield from read_rows([key]))[key] is None else [app]
+    found: list[str] = []
+    start, end = upkeep.APPS_WITH_TENANTS, after_prefix(upkeep.APPS_WITH_TENANTS)
+    with suppress(NoSuchTable):
+        while True:
+            page = yield from requests.first_page(start, end, limit=limits.FIRST_PAGE_ROWS)
+            found += [name for key, _, _ in page.rows if (name := upkeep.app_in(key))]
+            if page.position is None:
+                break
+            start = page.rows[-1][0].partition(b"\0")[0] + b"\1"  # an app can have any number of records of names
+    return found
 
 
 def without_upkeep() -> Steps[list[str]]:

@@ -111,22 +111,37 @@ def interrupted(site: TaskSite, steps: Steps[Any], place: int, other: Callable[[
     raise AssertionError
 
 
-@pytest.mark.parametrize("place", range(5))
+def at_each_place(site: TaskSite, check: Callable[[int], bool]) -> None:
+    """Call `check` with a new queue for each step of an exchange. It returns False after the last step."""
+    for place in count():
+        site.name = site.rng.randbytes(4).hex()
+        if not check(place):
+            break
+    assert place > 1
+
+
 @pytest.mark.parametrize("limit", [{"concurrency": 1}, {"rate": "1/h"}], ids=str)
-def test_claim_between_the_steps_of_another_keeps_the_limit(site: TaskSite, limit: dict, place: int) -> None:
-    task, jobs = task_options("task", **limit), []
-    site.enqueue(task, 4)
-    exchange = site.dispatcher(task).exchange(9)
-    late = interrupted(site, exchange, place, lambda: jobs.extend(site.claim(site.dispatcher(task), 1)))
-    assert len(jobs + late.jobs) == 1
+def test_claim_between_the_steps_of_another_keeps_the_limit(site: TaskSite, limit: dict) -> None:
+    def check(place: int) -> bool:
+        task, jobs = task_options("task", **limit), []
+        site.enqueue(task, 4)
+        exchange = site.dispatcher(task).exchange(9)
+        late = interrupted(site, exchange, place, lambda: jobs.extend(site.claim(site.dispatcher(task), 1)))
+        assert late is None or len(jobs + late.jobs) == 1
+        return late is not None
+
+    at_each_place(site, check)
 
 
-@pytest.mark.parametrize("place", range(5))
-def test_job_that_arrives_during_a_visit_keeps_the_wakeup(site: TaskSite, place: int) -> None:
-    site.enqueue(PAIRS)
-    dispatcher = site.dispatcher(PAIRS)
-    first = interrupted(site, dispatcher.exchange(9), place, lambda: site.enqueue(PAIRS))
-    assert len(first.jobs + site.claim(dispatcher)) == 2
+def test_job_that_arrives_during_a_visit_keeps_the_wakeup(site: TaskSite) -> None:
+    def check(place: int) -> bool:
+        site.enqueue(PAIRS)
+        dispatcher = site.dispatcher(PAIRS)
+        first = interrupted(site, dispatcher.exchange(9), place, lambda: site.enqueue(PAIRS))
+        assert first is None or len(first.jobs + site.claim(dispatcher)) == 2
+        return first is not None
+
+    at_each_place(site, check)
 
 
 @pytest.mark.parametrize("place", range(3))

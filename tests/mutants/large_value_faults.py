@@ -49,9 +49,10 @@ FAULTS = (
     Mutant(
         "header is returned as the value",
         "56",
-        "a client of protocol 3 reads a wrong value",
+        "a client of protocol 9 reads a wrong value",
         (Edit("zkv/core/node/read_service.py", "and any(map(has_header, rows)):", "and False:"),),
-        seeds=5,
-        include=("large values", "quiet"),
+        seeds=0,
+        tests=_TESTS,
+        why="the simulator's clients accept headers",
     ),
 )

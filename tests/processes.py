@@ -1,4 +1,4 @@
-"""Checks for processes of the system."""
+"""Checks for processes of the system, and their environment."""
 
 import os
 
@@ -10,3 +10,8 @@ def is_running(pid: int) -> bool:
     except ProcessLookupError:
         return False
     return True
+
+
+def importing_from_cwd(**variables: str) -> dict[str, str]:
+    """The environment of a Python that must import from its working directory, which a compiled build turns off."""
+    return os.environ | {"PYTHONSAFEPATH": ""} | variables

@@ -1,6 +1,5 @@
 """Equal calls have one key in every process, different calls have different keys, and unstable ones are refused."""
 
-import os
 import subprocess
 import sys
 from collections import OrderedDict
@@ -20,6 +19,7 @@ from bson import ObjectId
 from pydantic import BaseModel
 
 import zkv
+from tests.processes import importing_from_cwd
 from zkv.client.memoize.keys import CallKeys
 
 
@@ -98,8 +98,8 @@ def test_key_is_the_same_in_a_program_and_in_an_imported_module(tmp_path: Path) 
     code += "print(CallKeys(f, None).of_call(({*'abcdef'},), {})[0])"
     (tmp_path / "app.py").write_text(code)
     keys = {
-        subprocess.check_output([sys.executable, *words], cwd=tmp_path, env=os.environ | {"PYTHONHASHSEED": str(seed)})
-        for seed, words in enumerate([["app.py"], ["-m", "app"], ["-c", "import app"]])
+        subprocess.check_output([sys.executable, *words], cwd=tmp_path, env=importing_from_cwd(PYTHONHASHSEED=seed))
+        for seed, words in {"0": ["app.py"], "1": ["-m", "app"], "2": ["-c", "import app"]}.items()
     }
     assert len(keys) == 1
 

@@ -14,7 +14,7 @@ from zkv.exit_codes import Exit
 from zkv.storage.errors import REJOIN_ADVICE
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.interpreted]
 
 # The bit flips before the log computes its own checksum.
 WITH_FLIPPED_BIT = """

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.released_cluster import LAST_RELEASE, ROOT, extract_release
+from tests.processes import importing_from_cwd
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -51,4 +52,5 @@ def test_both_libraries_keep_an_index_that_allows_many_nones(tmp_path: Path) -> 
     old = extract_release(LAST_RELEASE, tmp_path)
     with Cluster(nodes=1) as cluster:
         for turn, code in enumerate((ROOT, old, ROOT, old), 1):
-            subprocess.run([sys.executable, "-c", PROGRAM, cluster.address, str(turn)], cwd=code, check=True)
+            command = [sys.executable, "-c", PROGRAM, cluster.address, str(turn)]
+            subprocess.run(command, cwd=code, env=importing_from_cwd(), check=True)

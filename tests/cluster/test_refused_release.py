@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.released_cluster import RELEASES, ROOT, extract_release
+from tests.processes import importing_from_cwd
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
@@ -28,7 +29,9 @@ def code(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def assert_refused(code: Path, *arguments: str) -> None:
     command = [sys.executable, "-m", "zkv", *arguments]
-    ended = subprocess.run(command, cwd=code, capture_output=True, text=True, timeout=60, check=False)
+    ended = subprocess.run(
+        command, cwd=code, env=importing_from_cwd(), capture_output=True, text=True, timeout=60, check=False
+    )
     assert ended.returncode
     assert CAUSE in ended.stderr
 

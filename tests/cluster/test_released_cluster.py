@@ -10,6 +10,7 @@ import pytest
 
 from tests.cluster import released_cluster
 from tests.cluster.released_cluster import LAST_RELEASE, extract_release
+from tests.processes import importing_from_cwd
 
 pytestmark = pytest.mark.slow
 
@@ -34,7 +35,9 @@ def test_concurrent_callers_unpack_once_and_import_bytecode(tmp_path: Path, unpa
     assert unpack.call_count == 1
     for copy in copies:
         imports = [sys.executable, "-Bv", "-c", "from zkv import released"]
-        log = subprocess.run(imports, cwd=copy, capture_output=True, text=True, check=True).stderr
+        log = subprocess.run(
+            imports, cwd=copy, env=importing_from_cwd(), capture_output=True, text=True, check=True
+        ).stderr
         assert f"matches {copy / 'zkv/__init__.py'}" in log
 
 

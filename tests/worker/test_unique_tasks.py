@@ -8,6 +8,7 @@ import pytest
 
 import zkv
 from tests.cluster.released_cluster import LAST_RELEASE, extract_release
+from tests.processes import importing_from_cwd
 from zkv.testing import run_jobs
 
 pytestmark = pytest.mark.cluster
@@ -100,7 +101,8 @@ def test_worker_of_the_last_release_runs_a_follow_up(app: zkv.App, tmp_path: Pat
     def publish(edit: int) -> None: ...
 
     job, code = publish.using(id="page").enqueue(1), extract_release(LAST_RELEASE, tmp_path / "code")
-    with Popen([sys.executable, "-c", OLD_WORKER], cwd=code, stdin=PIPE, stdout=PIPE, text=True) as worker:
+    command = [sys.executable, "-c", OLD_WORKER]
+    with Popen(command, cwd=code, env=importing_from_cwd(), stdin=PIPE, stdout=PIPE, text=True) as worker:
         assert worker.stdout.readline() == "1\n"
         assert publish.using(id="page").enqueue(2).is_new
         assert worker.communicate()[0] == "2\n"

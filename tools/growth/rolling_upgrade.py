@@ -25,6 +25,7 @@ import pymongo
 import zkv
 from tests.cluster.released_cluster import GATEWAYS, LAST_RELEASE, ROOT, Load, ReleasedCluster, extract_release
 from tests.cluster.waits import wait_until
+from tests.processes import importing_from_cwd
 from tools.criteria import report
 from tools.growth import upgrade_app
 from zkv.core.client import operations as ops
@@ -196,7 +197,7 @@ class Orders:
 
 def start_in(directory: Path, *command: str, pipe: int | None = None) -> subprocess.Popen[str]:
     """Start a program, whose processes all import the package `zkv` of this directory."""
-    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    environment = importing_from_cwd(PYTHONPATH=str(ROOT))
     return subprocess.Popen(command, cwd=directory, env=environment, stdin=pipe, stdout=pipe, text=True)
 
 

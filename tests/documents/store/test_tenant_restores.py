@@ -129,7 +129,7 @@ def test_restore_whose_lease_has_expired_replaces_nothing() -> None:
     case.run(case.load(restore := case.new_restore()))
     case.sweep()
     assert len(case.ids_with_documents()) == 3
-    switching = Running(case, restore.finish(replaces=True)).advance(1)  # it has read its mark
+    switching = Running(case, restore.finish(replaces=True)).advance(2)  # it has read its mark
     case.expire_lease()
     case.sweep()
     with pytest.raises(NotPossible, match="silent for too long"):
@@ -140,7 +140,7 @@ def test_restore_whose_lease_has_expired_replaces_nothing() -> None:
 def test_collection_that_is_created_during_the_switch_is_dropped_too() -> None:
     case = Case()
     case.run(case.load(restore := case.new_restore()))
-    switching = Running(case, restore.finish(replaces=True)).advance(2)  # it has listed the collections
+    switching = Running(case, restore.finish(replaces=True)).advance(3)  # it has listed the collections
     case.run(case.client.insert(INVOICES._replace(collection="late"), [{}]))
     switching.finish()
     assert case.content() == SAVED

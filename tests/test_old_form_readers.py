@@ -4,6 +4,7 @@ import random
 from unittest.mock import Mock
 
 import msgspec
+import pytest
 
 from tests.documents.store.change_streams import all_events, watch
 from tests.documents.store.cut_memory import CutMemory
@@ -30,6 +31,7 @@ def test_mark_of_damage_without_details_means_the_worst() -> None:
     assert unknown_of(record) == Unknown(((b"c", b"d"),), lacks_state=True, lacks_counter=True)
 
 
+@pytest.mark.interpreted
 def test_stored_users_without_rate_limits_get_them_from_the_same_version() -> None:
     verifier = make_verifier("secret", bytes(16), 4_096)
     stored = AccessPolicy(3, bytes(32), (User("ann", (), verifier),))

@@ -49,7 +49,9 @@ def run_readme(directory: Path, *options: str) -> None:
 @pytest.mark.skipif(not (ROOT / ".git").exists(), reason="needs the git history")
 @pytest.mark.parametrize("source", ["clone", "wheel", "git_url"])
 def test_commands_run_as_printed(source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in [name for name in os.environ if name.startswith(("ZKV_", "PYTHONPATH", "VIRTUAL_ENV"))]:
+    for name in [
+        name for name in os.environ if name.startswith(("ZKV_", "PYTHONPATH", "PYTHONSAFEPATH", "VIRTUAL_ENV"))
+    ]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("TMPDIR", str(tmp_path))  # for the files of `zkv chaos`
     directory = install(source, tmp_path)

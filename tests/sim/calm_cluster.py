@@ -5,9 +5,12 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+import pytest
+
 from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.raft.ready import Timing
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.lab.bench.peers.zkv_builds import is_compiled
 from zkv.lab.loads.driver import Document
 from zkv.lab.sim.environment.network import CALM
 from zkv.lab.sim.environment.storage import DiskSpeed
@@ -79,6 +82,8 @@ class CalmCluster:
 
     def separate_replicas(self, shards: Container[int], wait_s: float = 3) -> None:
         """Drop all Raft messages of these shards, so that they have no majority."""
+        if is_compiled():
+            pytest.skip("needs the interpreted build")
         for node in self.cluster.nodes:
             for name in ("step", "append_by_shortcut"):
                 setattr(node.node.host, name, partial(_unless_of, shards, getattr(node.node.host, name)))

@@ -12,7 +12,7 @@ from zkv.documents.errors import Code
 from zkv.documents.store.changes.cluster_time import OF_CLUSTER, OF_GATEWAY, marked, timestamp_of
 from zkv.lab.sim.environment.world import InvariantViolation
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
 
 
 @pytest.fixture

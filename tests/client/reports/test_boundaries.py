@@ -29,7 +29,7 @@ def test_report_covers_its_tenant_or_all(app: zkv.App) -> None:
         report = app.sql(joined)
         assert only(app.sql(TOTAL, all_tenants=True)) == 13
         for query in ("SELECT tenant FROM invoices", "FROM tenants"):
-            with pytest.raises(zkv.InvalidRequest, match="tenant"):
+            with pytest.raises(zkv.InvalidRequest, match=r"(?s)tenant.*all_tenants=True"):
                 app.sql(query)
     with app.tenant("b"):
         assert (only(app.sql(joined)), only(report)) == (50, 15)

@@ -25,6 +25,7 @@ T = TypeVar("T")
 TENANT: Final = "tenant"
 TENANTS: Final = "tenants"
 TENANTS_COLUMNS: Final = f"{TENANT} VARCHAR, held BOOLEAN"
+_ONLY_OF_ALL_TENANTS: Final = (f"column {TENANT} not found", f"table with name {TENANTS} does not exist")
 _KEPT_MAX: Final = 512  # plans of one catalogue
 _PLANNER_BYTES: Final = 32 * 1024 * 1024
 
@@ -125,9 +126,13 @@ class Catalogue:
         except duckdb.Error as error:
             raise InvalidRequest(f"the report is refused: {error}", advice="correct its text or values") from None
         except InvalidRequest as error:
+            what = error.what.lower().replace('"', "")
             for name, refusal in self._refused.items():
-                if f"table with name {name} does not exist" in error.what.lower().replace('"', ""):
+                if f"table with name {name} does not exist" in what:
                     raise refusal.with_effect("none") from None
+            if not self._all_tenants and any(missing in what for missing in _ONLY_OF_ALL_TENANTS):
+                advice = f"pass all_tenants=True, which adds the column `{TENANT}` and the table `{TENANTS}`"
+                raise InvalidRequest(error.what, advice=advice) from None
             raise
 
 

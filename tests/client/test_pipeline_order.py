@@ -1,73 +1,62 @@
-"""The calls of a pipeline on one key take effect in their order, and other calls overlap."""
+"""The calls of a pipeline on one key take effect in their order, and the caller does not wait for that."""
 
-from collections.abc import Callable
+from collections.abc import Iterator
 
 import pytest
 
 import zkv
-from zkv.client import pipeline
-from zkv.client.future import ResultFuture, WakeupChain
-
-Call = Callable[[zkv.Pipeline], object]
+from tests.client.fake_server import FakeServer
+from zkv.testing import Cluster
 
 
-class Reply(ResultFuture):
-    """A reply that arrives only when its caller waits for it."""
-
-    def wait(self) -> None:
-        if not self.is_done:
-            self.set_result(None)
+@pytest.fixture
+def server() -> Iterator[FakeServer]:
+    with FakeServer() as server:
+        yield server
 
 
-def in_flight(*calls: Call) -> list[int]:
-    """Return how many earlier requests were unanswered when each call was sent."""
-    replies, counts = [], []
-
-    def ask(request, timeout_s):
-        counts.append(sum(not one.is_done for one in replies))
-        replies.append(Reply(WakeupChain(lambda: None)))
-        return replies[-1]
-
-    with zkv.Pipeline(ask) as many:
-        for call in calls:
-            call(many)
-    return counts
+def silence(server: FakeServer, key: bytes) -> None:
+    server.run_in_thread(lambda: server.silent.add(server.leader_address(server.shard_of(key))))
 
 
-READS: list[Call] = [
-    lambda many: many.get("k"),
-    lambda many: many.get_entry(b"k"),
-    lambda many: many.mget(["a", "k"]),
-    lambda many: many.receipt(zkv.requests.get("k")),
-]
-INCREMENTS: list[Call] = [lambda many: many.increment("k"), lambda many: many.increment("k", ttl_s=5)]
-WRITES: list[Call] = [
-    lambda many: many.put("k", "v"),
-    lambda many: many.put(b"k", "v", ttl_s=5),
-    lambda many: many.delete("k"),
-    lambda many: many.expire("k", 5),
-    lambda many: many.mput({"b": "v", "k": "v"}),
-    lambda many: many.mdelete([*map(str, range(1_000)), "k"]),
-]
+def test_reads_see_the_writes_before_them_in_few_frames(server: FakeServer) -> None:
+    with zkv.connect(server.coordinator) as client, client.pipeline() as many:
+        reads = []
+        for number in range(600):
+            many.put(key := f"k{number % 300}", str(number))
+            reads.append(many.get(key))
+    assert [int(read.result()) for read in reads] == list(range(600))
+    assert server.frames < 600
 
 
-def test_calls_on_one_key_overlap_only_as_reads_or_as_increments() -> None:
-    for first in READS + INCREMENTS + WRITES:
-        for second in READS + INCREMENTS + WRITES:
-            overlaps = any(first in kind and second in kind for kind in (READS, INCREMENTS))
-            assert in_flight(first, second) == [0, overlaps]
+def test_held_call_delays_no_other_key_and_ends_with_the_client(server: FakeServer) -> None:
+    slow, other = (server.key_in(shard) for shard in list(server.shards)[:2])
+    assert server.leader_address(server.shard_of(slow)) != server.leader_address(server.shard_of(other))
+    with zkv.connect(server.coordinator, timeout_s=60) as client:
+        silence(server, slow)
+        many = client.pipeline()
+        _, held = many.put(slow, "1"), many.put(slow, "2")
+        many.put(other, "3")
+        assert many.get(other).result() == b"3"
+    assert isinstance(error := held.error(), zkv.Unavailable)
+    assert error.effect == "none"
 
 
-def test_other_keys_and_tables_and_appends_overlap() -> None:
-    others = [lambda many: many.put("j", "v"), lambda many: many.put("k", "v", table="other")]
-    assert in_flight(WRITES[0], *others, *[lambda many: many.append("k", "v")] * 2) == [0, 1, 2, 3, 4]
+def test_held_call_outlasts_its_timeout_behind_a_slow_one(server: FakeServer) -> None:
+    with zkv.connect(server.coordinator) as client:
+        client.put("k", "0")
+        silence(server, b"k")
+        many = client.pipeline()
+        first, second = many.put("k", "1", timeout_s=1.5), many.put("k", "2", timeout_s=0.1)
+        assert second.error() is not None
+        assert first.is_done
 
 
-def test_call_that_has_waited_is_awaited_in_its_turn() -> None:
-    assert in_flight(WRITES[0], READS[0], READS[0], WRITES[0], WRITES[0]) == [0, 0, 1, 0, 0]
-
-
-def test_pipeline_forgets_its_keys_only_after_their_calls(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pipeline, "KEYS_MAX", 2)
-    puts = [lambda many, key=key: many.put(key, "v") for key in "abcdea"]
-    assert in_flight(*puts) == [0, 1, 0, 1, 0, 1]
+@pytest.mark.cluster
+def test_small_put_does_not_pass_a_large_one() -> None:
+    with Cluster(nodes=1) as cluster, cluster.client() as client, client.pipeline() as many:
+        many.put("k", bytes(3 << 20))
+        large = many.get("k")
+        many.mput({"j": "1", "k": "1"})
+        many.increment("k")
+        assert (many.get("k").result(), len(large.result())) == (b"2", 3 << 20)

@@ -37,7 +37,7 @@ class WakeupChain:
         self._finished: deque[ResultFuture[object]] = deque()
         self._on_empty = on_empty
         self.withdraw = withdraw
-        self.extended_ms = 0  # see Router.extended_ms
+        self.extended_ms = 0  # see Router.extended_ms and KeyOrder.until_ms
         self.process = guards.current_process()
 
     def __bool__(self) -> bool:

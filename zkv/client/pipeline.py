@@ -12,17 +12,14 @@ from zkv.client.shared_methods import defined_by
 from zkv.core.client import calls
 from zkv.core.client import operations as ops
 from zkv.core.client.durations import Duration
+from zkv.core.client.key_order import turn_of
 from zkv.core.client.operations import Bytes, Level, Value
-from zkv.core.client.request import READ, WRITE, KeyRequest, LongBatch, Request
-from zkv.core.shard.atomic_batch import Append, IncrementWithTtl
-from zkv.core.shard.commands import Increment
+from zkv.core.client.request import KeyRequest, Request
 from zkv.errors import InvalidRequest
 
 P = ParamSpec("P")
 T = TypeVar("T")
 OUTSTANDING_MAX: Final = 8_192  # to bound memory, a method then waits for the oldest result
-KEYS_MAX: Final = 65_536  # to bound memory, a method then waits for all results, and forgets their keys
-_ADD: Final = 0  # a use of a key besides READ and WRITE
 
 
 def _request(call: Callable[P, calls.Call[T]]) -> Callable[Concatenate["Pipeline", P], ResultFuture[T]]:
@@ -36,8 +33,8 @@ class Pipeline:
     """A context manager with the client's methods on keys. They return futures (`.result()`). Owned by one thread.
 
     At its end it waits for all requests, then raises the first error that the caller has not retrieved. The calls on
-    one key take effect in their order, so a call that uses a key again can first wait for all earlier calls. Reads of a
-    key overlap, and so do its increments. Appends and the calls on other keys take effect in any order.
+    one key take effect in their order: each is sent when the earlier ones have ended, and its timeout counts from then.
+    Reads of a key overlap, and so do its increments. Appends and the calls on other keys take effect in any order.
     """
 
     def __init__(self, ask: Ask) -> None:
@@ -45,7 +42,6 @@ class Pipeline:
         self._process = guards.current_process()
         self._outstanding: deque[ResultFuture[object]] = deque()
         self._failed: deque[ResultFuture[object]] = deque()
-        self._uses: dict[tuple[str, bytes], int] = {}  # by table and key, since the last wait for all requests
 
     def put(
         self,
@@ -86,7 +82,6 @@ class Pipeline:
         """
         while self._outstanding:
             self._finish_oldest()
-        self._uses.clear()
 
     def __enter__(self) -> Self:
         return self
@@ -108,33 +103,13 @@ class Pipeline:
         if self._process.is_forked_child:  # the test spares each call a function call
             self._process.check()
         if isinstance(request, KeyRequest):
-            self._take_turn(request)
+            request.token = turn_of(request, self)
         outstanding = self._outstanding
         while outstanding and (outstanding[0].is_done or len(outstanding) >= OUTSTANDING_MAX):
             self._finish_oldest()
         future = self._ask(request, timeout_s=timeout_s)
         outstanding.append(future)
         return future
-
-    def _take_turn(self, request: KeyRequest[T]) -> None:
-        """Wait for the earlier requests if this one must not overtake one of them, and record its keys.
-
-        The router keeps no order: a read passes the writes in flight, and a write passes a large or a repeated one.
-        """
-        items = request.rows if isinstance(request, LongBatch) else request.items
-        if not items or request.kind not in (READ, WRITE) or isinstance(items[0], Append):
-            return
-        use = _ADD if isinstance(items[0], (Increment, IncrementWithTtl)) else request.kind
-        rows, uses = [(request.table, ops.key_of(item)) for item in items], self._uses
-        must_wait = len(uses) >= KEYS_MAX
-        for row in rows:
-            if row in uses and (use == WRITE or uses[row] != use):
-                must_wait = True
-                break
-        if must_wait:
-            self.wait()
-        for row in rows:
-            uses[row] = use
 
     def _finish_oldest(self) -> None:
         """Wait for the oldest request, remember it if it has failed, and remove it from the outstanding ones.

@@ -15,6 +15,7 @@ from zkv.client.future import ResultFuture, WakeupChain
 from zkv.client.io.lanes import Lanes
 from zkv.client.io.read_cache import ClientCache
 from zkv.client.io.socket_loop import SocketLoop
+from zkv.core.client.key_order import KeyOrder, Turn
 from zkv.core.client.request import READ, WRITE, KeyRequest, Request
 from zkv.core.client.router import CLOSED
 from zkv.core.client.shortcut import UNUSUAL, Handover
@@ -39,7 +40,8 @@ class IoThread:
     - While a read or write is in `_inbox` or `_running`, no lane begins a call, so that none overtakes it.
 
     `_inbox` has the requests that the router has not got yet, and `_running` the futures of the reads and writes that
-    it has. `wakeups` wakes the callers of finished requests.
+    it has, or that `_order` has taken. A call of a pipeline that `_order` holds back returns to `_inbox` in its turn.
+    `wakeups` wakes the callers of finished requests.
     """
 
     def __init__(self, sockets: SocketLoop) -> None:
@@ -51,6 +53,7 @@ class IoThread:
         self._process = self.wakeups.process
         self._inbox: deque[Submitted] = deque()
         self._running: set[object] = set()  # the futures of submitted reads and writes
+        self._order = KeyOrder()
         self.lanes = Lanes(sockets, self._finish, self._inbox, self._running)
         self._is_sleeping = False
         self._stopping = False
@@ -204,8 +207,10 @@ class IoThread:
             self._submit_inbox()
         sockets.send(now)
         self.lanes.update(now)
-        self.wakeups.extended_ms = sockets.router.extended_ms
+        self.wakeups.extended_ms = max(sockets.router.extended_ms, self._order.until_ms)
         for token, outcome in sockets.finished():
+            if token in self._order.turns:
+                self._inbox.extend(self._order.end(token, now))
             self._running.discard(token)
             cast(ResultFuture[object], token).set_result(outcome)
         if self.wakeups:
@@ -218,6 +223,10 @@ class IoThread:
             request, future, deadline_ms, submitted_ms = inbox.popleft()
             if isinstance(request, KeyRequest) and request.kind <= READ:
                 running.add(future)
+                if type(turn := request.token) is Turn:
+                    request.token = None
+                    if not self._order.admit(turn, future, deadline_ms, submitted_ms):
+                        continue
             submit(request, future, deadline_ms, submitted_ms)
         running.discard(None)
 
@@ -236,6 +245,8 @@ class IoThread:
     def _end_all(self) -> None:
         for token, outcome in self._sockets.router.abandon():
             cast(ResultFuture[object], token).set_result(outcome)
+        for token in self._order.held():
+            cast(ResultFuture[object], token).set_result(Unavailable(CLOSED))
         self._ended = True
         self._reject_inbox()
 
@@ -252,6 +263,8 @@ class IoThread:
 
     def _withdraw(self, future: ResultFuture[object]) -> bool:
         """Remove a request that was neither submitted nor sent yet. Returns whether it was still there."""
+        if future in self._running:  # later calls of its pipeline can wait for it
+            return False
         for submitted in self._inbox.copy():
             if submitted[1] is future and not isinstance(submitted[0], Handover):
                 try:

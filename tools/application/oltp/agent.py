@@ -16,7 +16,6 @@ from typing import Any, Final
 import psutil
 
 import zkv
-import zkv.client.documents.blocking  # before the fork, as with gunicorn's --preload
 from tools.application.oltp import small_bank
 from tools.application.oltp.clients import DRIVERS, Client, Order, Record
 from tools.application.oltp.data import BANK_LOADS, SHOP_LOADS, Data, Tables
@@ -25,6 +24,7 @@ from tools.application.on_mongodb import ReplicaSet
 from tools.application.on_postgres import WithStandbys
 from tools.application.on_zkv import Nodes
 from tools.application.store import Statistics, Store
+from zkv import DocumentCursor  # noqa: F401  it loads the documents before the fork, as gunicorn's --preload does
 
 _STORES: Final[dict[str, type[Store]]] = {"zkv": Nodes, "mongodb": ReplicaSet, "postgres": WithStandbys}
 _PREPARE_S: Final = 60

@@ -52,6 +52,15 @@ def test_held_call_outlasts_its_timeout_behind_a_slow_one(server: FakeServer) ->
         assert first.is_done
 
 
+def test_first_write_follows_the_reads_before_it(server: FakeServer) -> None:
+    with zkv.connect(server.coordinator) as client:
+        silence(server, b"k")
+        many = client.pipeline()
+        read = many.get("k", timeout_s=0.3)
+        assert many.put("k", "1", timeout_s=0.01).error() is not None
+        assert read.is_done
+
+
 @pytest.mark.cluster
 def test_small_put_does_not_pass_a_large_one() -> None:
     with Cluster(nodes=1) as cluster, cluster.client() as client, client.pipeline() as many:

@@ -14,7 +14,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.durations import Duration
 from zkv.core.client.key_order import turn_of
 from zkv.core.client.operations import Bytes, Level, Value
-from zkv.core.client.request import KeyRequest, Request
+from zkv.core.client.request import WRITE, KeyRequest, Request
 from zkv.errors import InvalidRequest
 
 P = ParamSpec("P")
@@ -42,6 +42,7 @@ class Pipeline:
         self._process = guards.current_process()
         self._outstanding: deque[ResultFuture[object]] = deque()
         self._failed: deque[ResultFuture[object]] = deque()
+        self._has_written = False  # a turn adds a third to a read, so the first write waits for the reads instead
 
     def put(
         self,
@@ -102,8 +103,11 @@ class Pipeline:
     def _add(self, request: Request[T], timeout_s: Duration | None) -> ResultFuture[T]:
         if self._process.is_forked_child:  # the test spares each call a function call
             self._process.check()
-        if isinstance(request, KeyRequest):
-            request.token = turn_of(request, self)
+        if isinstance(request, KeyRequest) and (self._has_written or request.kind == WRITE):
+            if not self._has_written:
+                self.wait()
+                self._has_written = True
+            request.token = turn_of(request, id(self))
         outstanding = self._outstanding
         while outstanding and (outstanding[0].is_done or len(outstanding) >= OUTSTANDING_MAX):
             self._finish_oldest()

@@ -19,7 +19,7 @@ WRITES = [
 ]
 
 
-def admit(order, request, token, pipeline="p"):
+def admit(order, request, token, pipeline=1):
     return order.admit(turn_of(request, pipeline), token, 5_000, 0)
 
 
@@ -36,8 +36,8 @@ def test_other_keys_tables_and_pipelines_pass_a_held_call():
     assert [admit(order, ops.put("k", "v"), token) for token in (1, 2)] == [True, False]
     assert admit(order, ops.put("j", "v"), 3)
     assert admit(order, ops.put("k", "v", table="other"), 4)
-    assert admit(order, ops.put("k", "v"), 5, pipeline="q")
-    assert turn_of(ops.append("k", "v"), "p") is None
+    assert admit(order, ops.put("k", "v"), 5, pipeline=2)
+    assert turn_of(ops.append("k", "v"), 1) is None
     assert order.held() == [2]
 
 
@@ -45,7 +45,7 @@ def test_timeout_of_a_held_call_counts_from_its_start():
     order, second = KeyOrder(), ops.get("k")
     admit(order, ops.put("k", "v"), 1)
     assert order.until_ms == 0
-    order.admit(turn_of(second, "p"), 2, 110, 10)
+    order.admit(turn_of(second, 1), 2, 110, 10)
     assert order.until_ms == 5_000
     assert order.end(1, 4_950) == [(second, 2, 5_050, 4_950)]
     assert order.until_ms == 5_050

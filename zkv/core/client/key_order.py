@@ -12,7 +12,7 @@ from zkv.core.shard.atomic_batch import Append, IncrementWithTtl
 from zkv.core.shard.commands import Increment
 
 _ADD: Final = 0  # a use of a key besides READ and WRITE
-_Row: TypeAlias = tuple[object, str, bytes]  # a pipeline, a table and a key
+_Row: TypeAlias = tuple[int, str, bytes]  # the id of a pipeline, a table and a key
 Started: TypeAlias = tuple[Request[Any], Any, int, int]  # a request, its token, its deadline and the present time
 
 
@@ -46,7 +46,7 @@ class _Group:
         self.next: _Group | None = None
 
 
-def turn_of(request: KeyRequest[Any], pipeline: object) -> Turn | None:
+def turn_of(request: KeyRequest[Any], pipeline: int) -> Turn | None:
     """Return the Turn of a pipeline's request, or None if it needs none, because its keys are new or unknown."""
     items = request.rows if isinstance(request, LongBatch) else request.items
     if not items or request.kind > READ or isinstance(items[0], Append):

@@ -1,11 +1,13 @@
 """The calls of a pipeline on one key take effect in their order, and the caller does not wait for that."""
 
 from collections.abc import Iterator
+from unittest.mock import Mock
 
 import pytest
 
 import zkv
 from tests.client.fake_server import FakeServer
+from zkv.client.pipeline import TURN_KEYS_MAX
 from zkv.testing import Cluster
 
 
@@ -42,14 +44,38 @@ def test_held_call_delays_no_other_key_and_ends_with_the_client(server: FakeServ
     assert error.effect == "none"
 
 
-def test_held_call_outlasts_its_timeout_behind_a_slow_one(server: FakeServer) -> None:
+def test_held_calls_wait_for_a_slow_one_and_end_with_it(server: FakeServer) -> None:
     with zkv.connect(server.coordinator) as client:
         client.put("k", "0")
         silence(server, b"k")
         many = client.pipeline()
-        first, second = many.put("k", "1", timeout_s=1.5), many.put("k", "2", timeout_s=0.1)
-        assert second.error() is not None
-        assert first.is_done
+        first = many.put("k", "1", timeout_s=1.5)
+        later = [many.put("k", "2", timeout_s=0.1) for _ in range(1_000)]
+        assert {(type(one.error()), one.error().effect) for one in later} == {(zkv.Unavailable, "none")}
+        assert first.error().effect == "unknown"
+
+
+def test_interrupted_end_of_the_block_sends_no_held_call(server: FakeServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    with zkv.connect(server.coordinator) as client:
+        client.put("k", "0")
+        silence(server, b"k")
+        many = client.pipeline()
+        first, held = many.put("k", "1", timeout_s=60), many.put("k", "2")
+        monkeypatch.setattr(many, "wait", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(KeyboardInterrupt), many:
+            pass
+        server.run_in_thread(server.silent.clear)
+        assert (first.error(), held.error().effect, client.get("k")) == (None, "none", b"1")
+
+
+def test_very_long_batch_keeps_its_place_without_a_turn(server: FakeServer) -> None:
+    with zkv.connect(server.coordinator) as client, client.pipeline() as many:
+        before = many.put("7", "first")
+        batch = many.mput(dict.fromkeys(map(str, range(TURN_KEYS_MAX + 1)), "batch"))
+        assert before.is_done
+        read = many.get(str(TURN_KEYS_MAX))
+        assert batch.is_done
+        assert read.result() == b"batch"
 
 
 def test_first_write_follows_the_reads_before_it(server: FakeServer) -> None:

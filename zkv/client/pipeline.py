@@ -12,14 +12,15 @@ from zkv.client.shared_methods import defined_by
 from zkv.core.client import calls
 from zkv.core.client import operations as ops
 from zkv.core.client.durations import Duration
-from zkv.core.client.key_order import turn_of
+from zkv.core.client.key_order import Caller, turn_of
 from zkv.core.client.operations import Bytes, Level, Value
-from zkv.core.client.request import WRITE, KeyRequest, Request
+from zkv.core.client.request import WRITE, KeyRequest, LongBatch, Request
 from zkv.errors import InvalidRequest
 
 P = ParamSpec("P")
 T = TypeVar("T")
 OUTSTANDING_MAX: Final = 8_192  # to bound memory, a method then waits for the oldest result
+TURN_KEYS_MAX: Final = 10_000
 
 
 def _request(call: Callable[P, calls.Call[T]]) -> Callable[Concatenate["Pipeline", P], ResultFuture[T]]:
@@ -42,7 +43,8 @@ class Pipeline:
         self._process = guards.current_process()
         self._outstanding: deque[ResultFuture[object]] = deque()
         self._failed: deque[ResultFuture[object]] = deque()
-        self._has_written = False  # a turn adds a third to a read, so the first write waits for the reads instead
+        self._caller = Caller()
+        self._has_written = self._all_have_turns = False
 
     def put(
         self,
@@ -96,6 +98,9 @@ class Pipeline:
             if error is None:
                 raise
             return  # a forked child leaves by an exception, for example `sys.exit`: keep that exception
+        except BaseException:  # such as KeyboardInterrupt; a held write would replace the caller's next one
+            self._caller.has_left = True
+            raise
         unretrieved = [future for future in self._failed if not future.retrieved]
         if unretrieved and error is None:
             unretrieved[0].result()
@@ -104,16 +109,26 @@ class Pipeline:
         if self._process.is_forked_child:  # the test spares each call a function call
             self._process.check()
         if isinstance(request, KeyRequest) and (self._has_written or request.kind == WRITE):
-            if not self._has_written:
-                self.wait()
-                self._has_written = True
-            request.token = turn_of(request, id(self))
+            self._keep_order(request)
         outstanding = self._outstanding
         while outstanding and (outstanding[0].is_done or len(outstanding) >= OUTSTANDING_MAX):
             self._finish_oldest()
         future = self._ask(request, timeout_s=timeout_s)
         outstanding.append(future)
         return future
+
+    def _keep_order(self, request: KeyRequest[T]) -> None:
+        """Give the request a Turn, or else let it wait for all earlier calls. No Turn follows a call without one.
+
+        The reads before the first write have none, because it would add a third to their time. Nor has a very long
+        batch, whose Turn would keep the I/O thread from other calls.
+        """
+        gets_turn = not isinstance(request, LongBatch) or len(request.rows) <= TURN_KEYS_MAX
+        if not (gets_turn and self._all_have_turns):
+            self.wait()
+        self._has_written, self._all_have_turns = True, gets_turn
+        if gets_turn:
+            request.token = turn_of(request, self._caller)
 
     def _finish_oldest(self) -> None:
         """Wait for the oldest request, remember it if it has failed, and remove it from the outstanding ones.

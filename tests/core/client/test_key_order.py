@@ -5,8 +5,10 @@ import random
 import pytest
 
 from zkv.core.client import operations as ops
-from zkv.core.client.key_order import KeyOrder, turn_of
+from zkv.core.client.key_order import Caller, KeyOrder, turn_of
+from zkv.errors import ConditionFailed, Timeout
 
+CALLER = Caller()
 READS = [lambda: ops.get("k"), lambda: ops.mget(["a", "k", "k"]), lambda: ops.with_receipt(ops.get(b"k"))]
 INCREMENTS = [lambda: ops.increment("k"), lambda: ops.increment("k", ttl_s=5)]
 WRITES = [
@@ -19,7 +21,7 @@ WRITES = [
 ]
 
 
-def admit(order, request, token, pipeline=1):
+def admit(order, request, token, pipeline=CALLER):
     return order.admit(turn_of(request, pipeline), token, 5_000, 0)
 
 
@@ -36,19 +38,33 @@ def test_other_keys_tables_and_pipelines_pass_a_held_call():
     assert [admit(order, ops.put("k", "v"), token) for token in (1, 2)] == [True, False]
     assert admit(order, ops.put("j", "v"), 3)
     assert admit(order, ops.put("k", "v", table="other"), 4)
-    assert admit(order, ops.put("k", "v"), 5, pipeline=2)
-    assert turn_of(ops.append("k", "v"), 1) is None
-    assert order.held() == [2]
+    assert admit(order, ops.put("k", "v"), 5, pipeline=Caller())
+    assert turn_of(ops.append("k", "v"), CALLER) is None
+    assert [token for token, _ in order.abandon("closed")] == [2]
+    assert not order.turns
 
 
 def test_timeout_of_a_held_call_counts_from_its_start():
     order, second = KeyOrder(), ops.get("k")
     admit(order, ops.put("k", "v"), 1)
     assert order.until_ms == 0
-    order.admit(turn_of(second, 1), 2, 110, 10)
+    order.admit(turn_of(second, CALLER), 2, 110, 10)
     assert order.until_ms == 5_000
-    assert order.end(1, 4_950) == [(second, 2, 5_050, 4_950)]
+    assert order.end([(1, 7)], 4_950) == [(second, 2, 5_050, 4_950)]
     assert order.until_ms == 5_050
+
+
+def test_call_without_an_answer_ends_only_the_calls_behind_it():
+    order = KeyOrder()
+    for token, keys in enumerate(["a", "ab", "b", "c", "c"]):
+        admit(order, ops.mdelete(list(keys)), token)
+    ended = [(0, Timeout("late", effect="unknown")), (3, ConditionFailed("exists"))]
+    assert [token for _, token, _, _ in order.end(ended, 0)] == [4]
+    assert [(token, error.effect, set(error.results)) for token, error in ended[2:]] == [
+        (1, "none", {b"a", b"b"}),
+        (2, "none", {b"b"}),
+    ]
+    assert list(order.turns) == [4]
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -73,7 +89,7 @@ def test_drawn_calls_start_in_order_and_leave_nothing(seed):
         else:
             running.remove(number := rng.choice(sorted(running)))
             del unfinished[number]
-            running |= {token for _, token, _, _ in order.end(number, 0)}
+            running |= {token for _, token, _, _ in order.end([(number, None)], 0)}
         assert running == set(filter(may_start, unfinished))
     assert not order.turns
     assert not order._last

@@ -208,9 +208,10 @@ class IoThread:
         sockets.send(now)
         self.lanes.update(now)
         self.wakeups.extended_ms = max(sockets.router.extended_ms, self._order.until_ms)
-        for token, outcome in sockets.finished():
-            if token in self._order.turns:
-                self._inbox.extend(self._order.end(token, now))
+        finished = sockets.finished()
+        if self._order.turns:
+            self._inbox.extend(self._order.end(finished, now))
+        for token, outcome in finished:
             self._running.discard(token)
             cast(ResultFuture[object], token).set_result(outcome)
         if self.wakeups:
@@ -243,10 +244,8 @@ class IoThread:
             time.sleep(0)
 
     def _end_all(self) -> None:
-        for token, outcome in self._sockets.router.abandon():
+        for token, outcome in self._sockets.router.abandon() + self._order.abandon(CLOSED):
             cast(ResultFuture[object], token).set_result(outcome)
-        for token in self._order.held():
-            cast(ResultFuture[object], token).set_result(Unavailable(CLOSED))
         self._ended = True
         self._reject_inbox()
 
@@ -263,10 +262,10 @@ class IoThread:
 
     def _withdraw(self, future: ResultFuture[object]) -> bool:
         """Remove a request that was neither submitted nor sent yet. Returns whether it was still there."""
-        if future in self._running:  # later calls of its pipeline can wait for it
-            return False
         for submitted in self._inbox.copy():
             if submitted[1] is future and not isinstance(submitted[0], Handover):
+                if future in self._running:  # it was held, and later calls of its pipeline can wait for it
+                    return False
                 try:
                     self._inbox.remove(submitted)
                 except ValueError:

@@ -19,7 +19,7 @@ Ask: TypeAlias = Callable[[Request[Any], "asyncio.Future[Any]", int, int, int], 
 class _Start(NamedTuple):
     table: str
     future: "asyncio.Future[Any]"
-    task: object  # that has called `watch`
+    task: Any  # that has called `watch`
 
 
 class _Call(NamedTuple):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.released_cluster import RELEASES, ROOT, extract_release
+from tests.cluster.released_cluster import RELEASES, extract_release
 from tests.processes import importing_from_cwd
 from zkv.testing import Cluster
 
@@ -38,9 +38,9 @@ def assert_refused(code: Path, *arguments: str) -> None:
 
 def test_client_and_worker_are_refused(cluster: Cluster, code: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ZKV_ADDRESS", cluster.address)
-    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    (code / "shop.py").write_text("import zkv\napp = zkv.App('shop')\n@app.task\ndef confirm(): pass\n")
     assert_refused(code, "put", "key", "value")
-    assert_refused(code, "worker", "tools.growth.upgrade_app")
+    assert_refused(code, "worker", "shop")
 
 
 def test_gateway_is_refused(cluster: Cluster, code: Path) -> None:

@@ -50,6 +50,7 @@ def extract(name: str, directory: Path) -> None:
         archive.extractall(directory, filter="data")
 
 
+@pytest.mark.interpreted  # a compiled class does not show its arguments
 def test_only_the_removed_names_of_the_last_release_are_missing() -> None:
     released = json.loads((HERE / f"surface-{LAST_RELEASE}.json").read_text())
     assert sorted(missing(released, surface())) == sorted(REMOVED)

@@ -9,7 +9,7 @@ import argparse
 import sys
 import time
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor, wait
+from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from itertools import cycle
 from random import Random
 from typing import Any, Final
@@ -85,10 +85,12 @@ def _grow(cluster: Cluster, users: Users, count: int, options: argparse.Namespac
     with ThreadPoolExecutor(_WRITERS) as pool:
         batches = [range(first, min(first + _BATCH, count)) for first in range(0, count, _BATCH)]
         writes = [pool.submit(_write, users, batch, options.document_bytes) for batch in batches]
-        while wait(writes, timeout=options.kill_every_s).not_done:
+        running = wait(writes, return_when=FIRST_COMPLETED).not_done  # so that a fast run has a kill too
+        while running:
             cluster.kill(victim := next(victims))
             cluster.start(victim)
             kills += 1
+            running = wait(running, timeout=options.kill_every_s).not_done
         for write in writes:
             write.result()
     return kills

@@ -122,6 +122,13 @@ def test_new_group_reaches_a_large_result(client: zkv.Client, name: str) -> None
     assert old("acme", 1) == "b"
 
 
+def test_invalidation_of_all_results_reaches_a_large_one(client: zkv.Client, name: str) -> None:
+    cached = listing(client.app(name), iter(["a" * 2_000_000, "b"]))
+    assert len(cached("acme", 1)) == len(cached("acme", 1)) == 2_000_000
+    cached.invalidate_all()
+    assert cached("acme", 1) == "b"
+
+
 def test_group_reaches_the_results_from_while_its_record_was_evicted(client: zkv.Client, name: str) -> None:
     runs = count(1)
     old, new = listing(client.app(name), runs), listing(client.app(name), runs, group="seller")

@@ -6,7 +6,7 @@ exists.
 """
 
 from base64 import b64decode, urlsafe_b64encode
-from typing import Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, cast
 
 from zkv import limits
 from zkv.core.client.operations import Bytes, plain_bytes, read_level
@@ -22,7 +22,9 @@ from zkv.errors import InvalidRequest, TooLarge, ZkvError
 
 _AHEAD_S_MIN: Final = 0.05  # a request that was sent later than this before its use was not fetched ahead
 
-ScanRow = tuple[bytes, int, bytes]  # user key, version, value
+# The user key, the version and the value. The value is bytes, or a LargeValue for a request that keeps headers. It is
+# not declared as bytes, because compiled code checks the whole row against that whenever it takes one.
+ScanRow = tuple[bytes, int, Any]
 
 
 class VersionedRow(NamedTuple):

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.differential import real_servers
+from zkv.lab.bench.peers.zkv_builds import is_compiled
 
 ROOT = Path(__file__).parents[2]
 # For each benchmark: its arguments, and the targets that mean nothing at this size or on a busy machine.
@@ -59,6 +60,8 @@ def test_each_benchmark_has_a_small_size() -> None:
 @pytest.mark.parametrize("name", SMALL)
 def test_benchmark_runs(name: str, tmp_path: Path) -> None:
     words, ignored = SMALL[name]
+    if "--haste" in words and is_compiled():
+        pytest.skip("needs the interpreted build")
     first, *others = words.split()
     if first in real_servers.VARIABLES:
         first = real_servers.find(first) or pytest.skip(real_servers.missing(first))

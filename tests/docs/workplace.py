@@ -77,6 +77,7 @@ def run_examples(page: Path, workplace: Workplace) -> None:
         "ZKV_ADDRESS": f"127.0.0.1:{workplace.ports['7400']}",
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
         "PYTHONPATH": os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(ROOT)])),
+        "PYTHONSAFEPATH": "",  # a compiled build sets it, and the examples import the files that they have written
         "COLUMNS": "120",
     }
     with ExitStack() as stack, log_path.open("w") as log:

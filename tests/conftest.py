@@ -43,16 +43,16 @@ def pytest_collection_finish() -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_setup() -> Generator[None, None, None]:
+def pytest_runtest_setup() -> Generator[None]:
     return (yield from _skipped_if_compiled())
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call() -> Generator[None, None, None]:
+def pytest_runtest_call() -> Generator[None]:
     return (yield from _skipped_if_compiled())
 
 
-def _skipped_if_compiled() -> Generator[None, None, None]:
+def _skipped_if_compiled() -> Generator[None]:
     """Skip a test that replaces a method of a compiled class or inherits from one: that needs the interpreted build."""
     try:
         return (yield)

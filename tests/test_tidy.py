@@ -249,7 +249,7 @@ def names(nodes: list[ast.expr]) -> list[ast.Name]:
 
 
 def test_annotations_do_not_use_names_of_members() -> None:
-    """From Python 3.14 on, annotations are evaluated in the finished class, where a member hides a type."""
+    """Annotations are evaluated in the finished class, where a member hides a type."""
     classes = [(path, node) for path in CODE for node in nodes_of(path) if isinstance(node, ast.ClassDef)]
     hidden = {f"{short(path)}:{node.name}": hidden_types(node) for path, node in classes}
     assert {name: types for name, types in hidden.items() if types} == {}

@@ -1,6 +1,6 @@
 """Builds compiled wheels of zkv, one for each Python.
 
-    bin/wheels [PYTHON...]                            # default: each Python from 3.11 on that is on the PATH
+    bin/wheels [PYTHON...]                            # default: each Python from 3.14 on that is on the PATH
 
 The wheels and a pure Python one go to dist/. The build number in the name of a compiled wheel is a checksum of its
 sources. So a checkout with other sources does not use it. For a release, `cibuildwheel` builds the wheels of all
@@ -114,7 +114,7 @@ def main(pythons: list[str]) -> int:
     for python in pythons:
         try:
             build(python, dist)
-        except (OSError, subprocess.CalledProcessError):
+        except OSError, subprocess.CalledProcessError:
             failed.append(python)
     remove_earlier_build()
     subprocess.run((sys.executable, *PIP, "wheel", "--no-deps", "--wheel-dir", str(dist), str(TREE)), check=True)

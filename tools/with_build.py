@@ -79,7 +79,7 @@ def _fork(work: Callable[[], object], *, ends_group: bool) -> int:
         try:
             work()
             status = 0
-        except (Exception, SystemExit):
+        except Exception, SystemExit:
             traceback.print_exc()
         finally:
             if ends_group:

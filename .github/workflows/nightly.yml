@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-latest
     container:
       # Ubuntu has Chromium only as a snap. The privileges let the tests create namespaces and mount a small disk.
-      image: node:22-bookworm
+      image: node:26-bookworm
       options: --init --privileged
     timeout-minutes: 120
     strategy:
@@ -36,6 +36,9 @@ jobs:
         with:
           fetch-depth: 0 # the tests of upgrades take earlier releases from the history
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - uses: mamba-org/setup-micromamba@v2
       - run: bin/install-programs
       - run: ${{ matrix.command }}

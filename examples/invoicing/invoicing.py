@@ -166,7 +166,7 @@ async def show_live_list(last_event_id: Annotated[str | None, Header()] = None) 
                 async for change in watcher:
                     yield event(change.operation, change.document or {"id": change.id}, change.token)
                 yield event("idle", None, watcher.token)
-        except (zkv.CodecError, zkv.HistoryGone, zkv.InvalidWatchToken, zkv.NoSuchTenant):
+        except zkv.CodecError, zkv.HistoryGone, zkv.InvalidWatchToken, zkv.NoSuchTenant:
             yield event("reset", None, "")  # without an id, the next request gets the list
 
     return StreamingResponse(events(), media_type="text/event-stream")

@@ -38,7 +38,7 @@ def test_point_does_not_wait_for_a_lost_node(unanswered: type, returns: bool, mo
     try:
         site.until(lambda: not operation.is_running)
         point = operation.result
-    except (Unavailable, SnapshotGone):
+    except Unavailable, SnapshotGone:
         point = site.point()
     assert site.now_ms() - began_ms < 3_000
     assert site.values(point) == {b"a": b"v"}

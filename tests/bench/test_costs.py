@@ -69,5 +69,5 @@ def test_a_written_table_reads_the_same() -> None:
 
 
 def test_another_python_is_not_compared_with_the_table(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(table, "sys", SimpleNamespace(implementation=sys.implementation, version_info=(3, 14, 0)))
-    assert "is for CPython 3.11" in table.obstacle()
+    monkeypatch.setattr(table, "sys", SimpleNamespace(implementation=sys.implementation, version_info=(3, 15, 0)))
+    assert "is for CPython 3.14" in table.obstacle()

@@ -60,7 +60,7 @@ class Load:
             try:
                 self._client.put(key, key)
                 self.acknowledged.append(key)
-            except (zkv.Overloaded, zkv.Timeout, zkv.Unavailable):
+            except zkv.Overloaded, zkv.Timeout, zkv.Unavailable:
                 pass
             last = self.acknowledged[-1]
             assert self._client.get(last) == last.encode()

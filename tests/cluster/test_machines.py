@@ -78,7 +78,7 @@ def stop_under_load(client: zkv.Client, lost: Machine, others: list[Machine]) ->
             try:
                 write(machine, key)
                 written.append(key)
-            except (AssertionError, redis.RedisError, pymongo.errors.PyMongoError):
+            except AssertionError, redis.RedisError, pymongo.errors.PyMongoError:
                 if must_succeed:
                     raise
             if done.is_set():

@@ -41,7 +41,7 @@ class WithOldGateway(Cluster):
 def succeeds(call: Callable[[], object]) -> bool:
     try:
         call()
-    except (ZkvError, PyMongoError):
+    except ZkvError, PyMongoError:
         return False
     return True
 

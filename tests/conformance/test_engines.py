@@ -394,7 +394,7 @@ def test_missing_rocksdict_falls_back_to_sqlite(tmp_path: Path) -> None:
     ended = subprocess.run(command, capture_output=True, text=True, check=True)
     assert ended.stderr.count("the rows are stored in SQLite") == 1
     what = "the rows are in RocksDB, but rocksdict is not installed"
-    assert ended.stdout.startswith(f"SqliteEngine\n{what}; install zkv with Python 3.11 to 3.14")
+    assert ended.stdout.startswith(f"SqliteEngine\n{what}; install zkv with Python 3.14")
 
 
 def test_second_engine_on_same_directory_is_rejected(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@
 
 A host has its own root directory, a disk at /srv/zkv, and an overlay of this machine's /usr with only the units of the
 journal. It cannot write to /sys or /proc/sys, and its network reaches only the site. With `wheels`, the real pip
-installs from that directory. Otherwise `python3 -m venv` and `pip install` are faster stand-ins, which link this source
+installs from that directory. Otherwise `venv` and `pip install` are faster stand-ins, which link this source
 tree and all packages of the tests. The operator's machine has the site's network and host names, but this machine's
 files.
 """
@@ -33,7 +33,7 @@ from tests.cluster.waits import wait_until
 ROOT = Path(__file__).parents[2]
 SYSTEMD = Path("/usr/lib/systemd/systemd")
 OPERATOR = "10.89.0.100"  # the address of the operator's machine
-PIP_INSTALL = "python3 -m venv /opt/zkv && /opt/zkv/bin/pip install zkv"
+PIP_INSTALL = "python3.14 -m venv /opt/zkv && /opt/zkv/bin/pip install zkv"
 _TOOLS = ("unshare", "nsenter", "setpriv", "taskset", "ip", "curl", "pivot_root", "systemd-sysusers", str(SYSTEMD))
 _HOSTS = "127.0.0.1 localhost\n" + "".join(f"10.89.0.{number} zkv{number}\n" for number in range(1, 10))
 _NAMESPACES = "--pid --mount --net --uts --ipc --cgroup"
@@ -53,7 +53,7 @@ _FILES = {
     "etc/systemd/journald.conf": "[Journal]\nReadKMsg=no\nAudit=\n",
     "etc/systemd/system/sysinit.target": "[Unit]\nDefaultDependencies=no\n"
     "Wants=systemd-journald.service local-fs.target\nAfter=systemd-journald.service local-fs.target srv-zkv.mount\n",
-    "image/bin/python3": f"""#!/bin/sh -e
+    "image/bin/python3.14": f"""#!/bin/sh -e
 [ "$1 $2" = "-m venv" ] || exec {os.path.realpath(sys.executable)} "$@"
 {os.path.realpath(sys.executable)} -m venv --without-pip "$3"
 cp /image/pip "$3/bin"
@@ -67,7 +67,7 @@ chmod +x "$bin/zkv"
 """,
 }
 _REAL_PIP = {
-    "image/bin/python3": f'#!/bin/sh\nexec {os.path.realpath(sys.executable)} "$@"\n',
+    "image/bin/python3.14": f'#!/bin/sh\nexec {os.path.realpath(sys.executable)} "$@"\n',
     "etc/ssl/certs/ca-certificates.crt": trustme.CA().cert_pem.bytes().decode(),  # the client of S3 needs at least one
     "etc/pip.conf": "[global]\nno-index = true\nfind-links = /image/wheels\n",
 }

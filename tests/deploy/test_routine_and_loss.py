@@ -75,7 +75,7 @@ class Operator:
     def restart_app(self, source: Path = ROOT) -> None:
         """Start the app and its worker with this release, and with the present keys."""
         self.stop_app()
-        before, start = self.orders(), f"{AS_APP} export PYTHONPATH={source}; exec"
+        before, start = self.orders(), f"{AS_APP} export PYTHONPATH={source} PYTHONSAFEPATH=; exec"
         starts = self.worker_starts()
         self.app = [
             self.start(f"{start} python -c 'from ordering_app import *; place_orders()' >> orders"),

@@ -113,7 +113,7 @@ def test_units_do_what_the_page_says(tmp_path: Path) -> None:
         host = site["zkv1"]
         site.run(f"{INITIAL}; ssh zkv1 'cat > /root/bundle' < zkv-cluster/zkv1.bundle")
         host.run(f"mkdir '{mount}'; mount --bind /disk '{mount}'; mkdir -pm 700 /home/ann")
-        host.run("cd /home/ann; python3 -m venv '100%n zkv'; \"$PWD/100%n zkv/bin/pip\" install zkv")
+        host.run("cd /home/ann; python3.14 -m venv '100%n zkv'; \"$PWD/100%n zkv/bin/pip\" install zkv")
         command = f"'/home/ann/100%n zkv/bin/zkv' install /root/bundle --data '{data}' --nodes 2 --workers 2"
         assert "cannot run zkv" in host.run(command, status=1)
         assert not (host.root / "etc/zkv").exists()

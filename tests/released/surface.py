@@ -32,7 +32,7 @@ Arguments = list[list]  # name, kind, whether it has a default
 def arguments(function: Callable) -> Arguments:
     try:
         parameters = inspect.signature(function).parameters.values()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return []
     return [[one.name, one.kind.name, one.default is not one.empty] for one in parameters]
 

@@ -14,7 +14,7 @@ PATH: Final = Path(__file__).with_name("bytecodes.txt")
 ROLES: Final = ("client", "gateway", "leader", "follower", "third", "coordinator")
 COLUMNS: Final = (*ROLES, "round trips", "log entries")
 RISE_PERCENT: Final = 3
-_PYTHON: Final = (3, 11)
+_PYTHON: Final = (3, 14)
 _TITLE: Final = "bytecodes in Python {}.{}".format(*_PYTHON)
 _ROOT: Final = Path(__file__).parents[2]
 

@@ -67,7 +67,7 @@ def use_documents(mongo: _Mongo, number: int, value: bytes) -> None:
     assert mongo.app.jobs.find_one_and_delete({}, sort=[("_id", 1)]) == {"_id": number}
 
 
-def rounds(cluster: Cluster) -> Generator[None, None, None]:
+def rounds(cluster: Cluster) -> Generator[None]:
     """Do one round of work for each item. All clients but one are replaced every few rounds, on the other gateway."""
     with cluster.client(timeout_s=30) as lasting:
         for generation in count():

@@ -95,7 +95,7 @@ def _use_mongo(mongo: _Mongo, number: int, value: bytes) -> None:
             session.with_transaction(lambda _: posts.update_one({"_id": number}, {"$set": {"top": 1}}, session=session))
 
 
-def _rounds(cluster: Cluster, service: ModuleType, value_bytes: int) -> Generator[None, None, None]:
+def _rounds(cluster: Cluster, service: ModuleType, value_bytes: int) -> Generator[None]:
     """Do one round of work for each item. The clients of the gateway are replaced every few rounds."""
     gateway = cluster.gateway()
     for tenant in range(_TENANTS):

@@ -90,7 +90,7 @@ def unless_deleted(location: Location, name: str) -> Iterator[None]:
     """
     try:
         yield
-    except (FileNotFoundError, InvalidRequest):
+    except FileNotFoundError, InvalidRequest:
         if name in [file.name for file in location.store.children("")[0]]:
             raise
 

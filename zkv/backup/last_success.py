@@ -38,7 +38,7 @@ def reporting_failure(address: str, failure: Failure) -> Iterator[None]:
     """
     try:
         yield
-    except (ZkvError, OSError):
+    except ZkvError, OSError:
         with suppress(ZkvError, OSError), zkv.connect(address, timeout_s=_TIMEOUT_S) as client:
             record_failure(client, time.time(), failure)
         raise

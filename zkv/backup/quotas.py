@@ -28,7 +28,7 @@ def archived_quotas(client: zkv.Client, tables: Container[str]) -> tuple[Quota, 
     """
     try:
         found = present_quotas(client, _TIMEOUT_S)
-    except (Timeout, Unavailable):
+    except Timeout, Unavailable:
         return None
     return tuple([quota for quota in found if quota.name in tables or is_redis_database(quota.name)])
 

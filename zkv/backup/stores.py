@@ -73,7 +73,7 @@ class Directory:
         files: list[Stored] = []
         try:
             entries = list(os.scandir(self._root / prefix))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             if prefix:
                 return files, []
             raise

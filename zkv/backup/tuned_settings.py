@@ -15,7 +15,7 @@ def archived_settings(client: zkv.Client) -> dict[str, int] | None:
     """Return the settings that differ from their defaults, or None if no leading coordinator replies in time."""
     try:
         answers = client.status(timeout_s=_TIMEOUT_S)
-    except (Timeout, Unavailable):
+    except Timeout, Unavailable:
         return None
     for answer in answers.values():
         if answer and answer.get("leading") and isinstance(tuning := answer.get("tuning"), dict):

@@ -93,7 +93,7 @@ def _number_and_unit(text: str, units: Mapping[str, int], advice: str) -> tuple[
     unit = text[len(digits) :]
     try:
         number, rounded = Decimal(digits), float(digits)
-    except (InvalidOperation, ValueError):
+    except InvalidOperation, ValueError:
         raise typer.BadParameter(advice) from None
     is_in_range = isfinite(rounded) and (rounded > 0 or number == 0)
     if not is_in_range or (unit and unit not in units):

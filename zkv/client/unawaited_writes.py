@@ -5,7 +5,6 @@ method therefore notes its name in the transaction as soon as it is called, and 
 """
 
 import inspect
-import sys
 from collections.abc import Callable, Coroutine
 from functools import wraps
 from typing import Any, TypeVar, cast
@@ -38,7 +37,7 @@ def awaited_before_commit(owner: str, unawaited_of: Unawaited) -> Callable[[F], 
             unawaited.append(name)
             return run(unawaited, args, kwargs)
 
-        mark_as_async(begin)
+        inspect.markcoroutinefunction(begin)
         return cast(F, begin)
 
     return decorate
@@ -47,13 +46,3 @@ def awaited_before_commit(owner: str, unawaited_of: Unawaited) -> Callable[[F], 
 def is_async(function: Callable[..., Any]) -> bool:
     """Whether the function is an `async def`, or wraps one."""
     return inspect.iscoroutinefunction(inspect.unwrap(function))
-
-
-def mark_as_async(function: Callable[..., Any]) -> None:
-    """Let `unittest.mock` and other libraries treat the function as an `async def`."""
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(function)
-    else:
-        import asyncio  # a blocking client does not load it
-
-        vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]

@@ -7,7 +7,7 @@ count are those of a Prometheus histogram.
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterator
-from itertools import accumulate, starmap
+from itertools import accumulate
 from operator import sub
 from typing import Final
 
@@ -44,7 +44,7 @@ class LatencyHistogram:
 
     def since(self, earlier: "LatencyHistogram") -> "LatencyHistogram":
         """Return the latencies that were added after the copy `earlier`."""
-        counts = list(starmap(sub, zip(self.counts, earlier.counts, strict=True)))
+        counts = list(map(sub, self.counts, earlier.counts, strict=True))
         return LatencyHistogram(counts, self.sum_s - earlier.sum_s)
 
     def cumulative(self) -> Iterator[tuple[float, int]]:

@@ -82,7 +82,7 @@ def _read(directory: Path) -> _Cluster | None:
         return None
     try:
         return msgspec.json.decode(path.read_bytes(), type=_Cluster)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         raise StartError(f"{path} is missing or damaged", advice="restore it from your copy of the directory") from None
 
 

@@ -131,7 +131,7 @@ def _works_unprivileged(*command: str) -> bool:
         subprocess.run(
             command, user=_NOBODY, group=_NOBODY, extra_groups=[], env={}, cwd="/", capture_output=True, check=True
         )
-    except (PermissionError, subprocess.CalledProcessError):
+    except PermissionError, subprocess.CalledProcessError:
         return False
     return True
 
@@ -258,7 +258,7 @@ def _probe(address: str, path: str) -> str | None:
         with closing(http.client.HTTPConnection(address, timeout=5)) as connection:
             connection.request("GET", path)
             return connection.getresponse().read().decode(errors="replace").strip()
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return None
 
 

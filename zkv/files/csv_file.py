@@ -81,7 +81,6 @@ def _line(name: str, text: str) -> bytes:
     # Quotes show that another delimiter is part of the text, and that titles are a row.
     has_delimiter = any(one in name or one in text for one in ";\t|") or text.startswith(" ")
     needs_quotes = has_delimiter or has_titles(name, text) or name == "sep="
-    # The line end of RFC 4180. With "\n", Python 3.11 does not quote a lone "\r" and then splits the line there.
     quoting: Literal[0, 1] = csv.QUOTE_ALL if needs_quotes else csv.QUOTE_MINIMAL
     csv.writer(out, lineterminator="\r\n", quoting=quoting).writerow((name, text))
     return _bytes(out.getvalue())

@@ -191,7 +191,7 @@ def _check_fields(text: bytes) -> None:
     """Raise InvalidRequest, which advises `--key`, if `text` is an object with no field that `zkv export` writes."""
     try:
         fields = _decode_fields(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
     if not fields.keys() & set(_Object.__struct_fields__) - {"expires"}:
         advice = ["use --key FIELD; the other fields become a JSON object", wrapper_advice(text)]

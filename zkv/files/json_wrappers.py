@@ -51,7 +51,7 @@ def _valid_characters(text: bytes) -> tuple[int, bool]:
         return json.JSONDecoder().raw_decode(decoded, len(decoded) - len(decoded.lstrip()))[1], True
     except json.JSONDecodeError as error:
         return error.pos, False
-    except (ValueError, RecursionError):  # too many digits or levels
+    except ValueError, RecursionError:  # too many digits or levels
         return 0, False
 
 

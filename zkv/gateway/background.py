@@ -41,11 +41,7 @@ def keep_running(protocol: str, work: Callable[[], Awaitable[None]]) -> "asyncio
 
 
 async def run_together(*works: Awaitable[None]) -> None:
-    """Run each work in a task until one of them ends. Then cancel the others, and raise its error if it has one.
-
-    Before Python 3.13, `asyncio.TaskGroup` loses a cancellation that coincides with an error. A caller that retries
-    after errors would then never end.
-    """
+    """Run each work in a task until one of them ends. Then cancel the others, and raise its error if it has one."""
     tasks = [asyncio.ensure_future(work) for work in works]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

@@ -81,6 +81,6 @@ class GatewayProbes:
         answer = asyncio.run_coroutine_threadsafe(question, self._loop)
         try:
             return answer.result(timeout_s)
-        except (TimeoutError, ZkvError):
+        except TimeoutError, ZkvError:
             answer.cancel()
             return None

@@ -65,7 +65,7 @@ def _queue_at(table: str, prefix: bytes) -> QueueRows | None:
     try:
         name = name_of(prefix).removeprefix(apps.queues_prefix(partition or app)).decode()
         rows = rows_of(table, name, app, partition)
-    except (InvalidRequest, UnicodeDecodeError):
+    except InvalidRequest, UnicodeDecodeError:
         return None
     return rows if rows.body_key("") == prefix + queues.BODY else None
 

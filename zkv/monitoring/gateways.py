@@ -141,6 +141,6 @@ def _running(cluster: int, key: bytes, value: bytes) -> GatewayReport | None:
     """Decode a report. Returns None if the gateway has stopped cleanly, or if the row is no valid report."""
     try:
         report = msgspec.json.decode(value, type=GatewayReport)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return report if not report.is_stopped and key == key_of(cluster, report.name) else None

@@ -71,7 +71,7 @@ class Resolver:
     def _run_lookup(self, host: str) -> None:
         try:
             self._known[host] = self._look_up(host)
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             return  # keep the last known addresses: the failure may be temporary
         finally:
             self._lookups.pop(host, None)

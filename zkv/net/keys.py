@@ -169,7 +169,7 @@ def read_keys(path: KeyFile) -> Keys | None:
     try:
         keys = msgspec.json.decode(content, type=Keys)
         is_valid = keys.format == _FORMAT and _are_valid(keys)
-    except (msgspec.DecodeError, UnicodeDecodeError):  # its message could cite the file
+    except msgspec.DecodeError, UnicodeDecodeError:  # its message could cite the file
         is_valid = False
     if not is_valid:
         advice = f"copy {NODE_FILE} or {ADMIN_FILE} again from the directory of `zkv keys init`"
@@ -185,7 +185,7 @@ def _are_valid(keys: Keys) -> bool:
     try:
         all_keys = [key.encode("ascii") for key in (keys.public, *keys.servers, *keys.accepts, *keys.clients)]
         is_pair = zmq.curve_public(keys.secret.encode("ascii")) == all_keys[0]
-    except (ValueError, zmq.ZMQError):
+    except ValueError, zmq.ZMQError:
         return False
     return is_pair and 1 <= len(keys.servers) <= _SERVERS_MAX and all(len(key) == len(keys.public) for key in all_keys)
 

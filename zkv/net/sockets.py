@@ -300,7 +300,7 @@ def _ipv6_address(host: str) -> str:
     """The first IPv6 address of a host name in brackets, or "" if it has none."""
     try:
         addresses = () if is_numeric_address(host) else look_up(host)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return ""
     return next((address for address in addresses if address.startswith("[")), "")
 

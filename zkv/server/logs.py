@@ -143,7 +143,7 @@ class _UnlockedHandler(logging.StreamHandler[TextIO]):
     def handle(self, record: logging.LogRecord) -> bool:
         try:
             self.repeated.handle(record)
-        except (TypeError, ValueError, KeyError):  # the arguments do not fit the message
+        except TypeError, ValueError, KeyError:  # the arguments do not fit the message
             self.handleError(record)
         return True
 

@@ -46,7 +46,7 @@ def raise_open_files_limit() -> int:
     for wanted in (hard, _MACOS_OPEN_FILES_MAX):
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         return wanted
     return soft

@@ -202,7 +202,7 @@ class DataDir:
         file = self.path / _STARTS
         try:
             earlier = int(file.read_text())
-        except (OSError, ValueError):  # the first start, or one that was interrupted here
+        except OSError, ValueError:  # the first start, or one that was interrupted here
             earlier = 0
         with contextlib.suppress(OSError):  # a full disk must not prevent a start
             file.write_text(f"{earlier + 1}\n")
@@ -236,7 +236,7 @@ class DataDir:
         try:
             (self.path / _FAILED).write_text(reason + "\n")
             Disk().sync_directory(self.path)
-        except (OSError, StorageError):
+        except OSError, StorageError:
             return  # the disk is failing; the exit status tells the restarter the same
 
     def close(self) -> None:

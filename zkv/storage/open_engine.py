@@ -42,7 +42,7 @@ def _require_rocks() -> Callable[[Path, int, int], DiskEngine]:
     if _rocks is None:
         raise StorageError(
             "the rows are in RocksDB, but rocksdict is not installed",
-            advice="install zkv with Python 3.11 to 3.14, for which rocksdict has wheels; to change to SQLite, use "
+            advice="install zkv with Python 3.14, for which rocksdict has wheels; to change to SQLite, use "
             "`zkv backup` there, and `zkv restore` in a new cluster",
         )
     return _rocks
@@ -76,7 +76,7 @@ def select_kind(directory: Path, kind: Kind | None = None) -> Kind:
     if kind is None and _rocks is None and existing != "rocksdb":
         log.warning(
             "rocksdict is not installed, so the rows are stored in SQLite, which is slower and needs more space; "
-            "for gigabytes of rows, use Python 3.11 to 3.14; `--engine sqlite` turns this warning off"
+            "for gigabytes of rows, use Python 3.14; `--engine sqlite` turns this warning off"
         )
     return kind or existing or ("sqlite" if _rocks is None else "rocksdb")
 

@@ -13,7 +13,7 @@ _OPEN_FILES_MAX = 64  # without a limit, RocksDB opens all files at once
 _READ_BYTES = 256 * 1024
 
 
-def flushed_rows(directory: Path, start: bytes) -> Generator[tuple[bytes, bytes], None, None]:
+def flushed_rows(directory: Path, start: bytes) -> Generator[tuple[bytes, bytes]]:
     """Yield the rows of the files from `start` on. Raises StorageError, also if a compaction has deleted a file."""
     options = rocksdict.Options(raw_mode=True)
     options.set_max_open_files(_OPEN_FILES_MAX)
@@ -36,6 +36,6 @@ def flushed_rows(directory: Path, start: bytes) -> Generator[tuple[bytes, bytes]
 def _allows_direct_reads(file: Path) -> bool:
     try:
         os.close(os.open(file, os.O_RDONLY | os.O_DIRECT))
-    except (OSError, AttributeError):  # macOS has no O_DIRECT
+    except OSError, AttributeError:  # macOS has no O_DIRECT
         return False
     return True

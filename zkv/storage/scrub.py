@@ -45,7 +45,7 @@ class Progress(msgspec.Struct):
         """Read the file. If it is missing or invalid, a scrub is due."""
         try:
             return msgspec.json.decode(file.read_bytes(), type=cls)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return cls()
 
     def save(self, file: Path) -> None:
@@ -97,7 +97,7 @@ def _step(directory: Path, start: bytes) -> tuple[bytes | None, int]:
     return None, size
 
 
-def _rows(directory: Path, start: bytes) -> Generator[tuple[bytes, bytes], None, None]:
+def _rows(directory: Path, start: bytes) -> Generator[tuple[bytes, bytes]]:
     kind = stored_kind(directory)
     if kind == "rocksdb":
         from zkv.storage.rocks_scrub import flushed_rows  # rocksdict is optional

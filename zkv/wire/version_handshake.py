@@ -67,7 +67,7 @@ def decode_incompatible_hello(frame: bytes) -> AnyHello | None:
     """
     try:
         stated = _decoder.decode(frame)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if is_compatible(stated.protocol):
         return None

@@ -56,7 +56,7 @@ def _needed_annotations(function: Callable[..., Any], signature: inspect.Signatu
         annotated = SimpleNamespace(__annotations__={one.name: one.annotation})
         try:
             kinds |= get_type_hints(annotated, _globals(function), include_extras=True)
-        except (NameError, AttributeError):
+        except NameError, AttributeError:
             if index == 0 or one.annotation.removeprefix("zkv.") in ("Client", "AsyncClient"):
                 raise
     return kinds

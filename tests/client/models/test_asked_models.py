@@ -5,13 +5,12 @@ import warnings
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from enum import Enum
-from typing import Annotated, Any
+from typing import Annotated, Any, TypeAliasType
 from uuid import UUID, uuid4
 
 import pydantic
 import pytest
 from pydantic import BaseModel, BeforeValidator, EmailStr, Field, RootModel, create_model, model_validator
-from typing_extensions import TypeAliasType
 
 import zkv
 from tests.client.models.memory_database import build_guard_indexes, database, holding, migrate

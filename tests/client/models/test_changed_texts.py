@@ -161,7 +161,7 @@ def test_each_text_that_a_read_changes_is_matched(kind: Any, count: int) -> None
         for read in (by_pydantic, build):
             try:
                 is_changed = str(read(kind, text)) != text
-            except (ValueError, TypeError):
+            except ValueError, TypeError:
                 continue
             if is_changed and not is_matched(kind, text):
                 missed.append(text)

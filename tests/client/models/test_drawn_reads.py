@@ -6,14 +6,14 @@ from collections import deque
 from collections.abc import Sequence
 from datetime import date, datetime
 from enum import Enum
-from typing import Annotated, Any, Generic, NamedTuple, TypeVar
+from typing import Annotated, Any, Generic, NamedTuple, TypeAliasType, TypeVar
 
 import msgspec
 import pydantic
 import pytest
 from pydantic import AliasChoices, AliasPath, BaseModel, ConfigDict, Discriminator, Field, Tag, WrapValidator
 from pydantic.alias_generators import to_camel
-from typing_extensions import TypeAliasType, TypedDict
+from typing_extensions import TypedDict
 
 import zkv
 from tests.client.models.memory_database import database, holding

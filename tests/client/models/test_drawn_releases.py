@@ -5,13 +5,12 @@ import operator
 import random
 from datetime import date
 from decimal import Decimal
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any, NamedTuple, TypeAliasType
 from uuid import UUID
 
 import msgspec
 import pydantic
 import pytest
-from typing_extensions import TypeAliasType
 
 from tests.client.models.memory_database import database
 from tests.documents.store.cut_memory import CutMemory

@@ -142,7 +142,7 @@ def test_password_is_checked_against_its_verifier() -> None:
 def test_passwords_are_prepared_as_pymongo_prepares_them(password: str) -> None:
     try:
         expected = saslprep(password)
-    except (ValueError, IndexError):  # IndexError: nothing is left of the password
+    except ValueError, IndexError:  # IndexError: nothing is left of the password
         with pytest.raises(InvalidRequest):
             prepare(password)
     else:

@@ -4,12 +4,11 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Annotated, Any, Literal, NewType
+from typing import Annotated, Any, Literal, NewType, TypeAliasType
 
 import msgspec
 import pytest
 from pydantic import BaseModel, ConfigDict, Field, RootModel, SecretStr, computed_field, create_model
-from typing_extensions import TypeAliasType
 
 from zkv.core.client.codecs.value_codec import ValueCodec
 from zkv.errors import CodecError, InvalidRequest

@@ -52,7 +52,7 @@ def table(site: Site) -> str:
 def put_is_refused(queue: WorkQueue[Any]) -> Steps[bool]:
     try:
         yield from queue.put(0, 0, None)
-    except (QuotaExceeded, Overloaded):
+    except QuotaExceeded, Overloaded:
         return True
     return False
 

@@ -200,7 +200,7 @@ class Table:
     def get(self, key: bytes) -> bytes | None:
         return self.rows.get(key)
 
-    def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Generator[tuple[bytes, bytes], None, None]:
+    def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Generator[tuple[bytes, bytes]]:
         found = sorted((key, value) for key, value in self.rows.items() if start <= key < end)
         return (row for row in (reversed(found) if reverse else found))
 

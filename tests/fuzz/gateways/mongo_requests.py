@@ -114,7 +114,7 @@ class MongoRequests:
             command["maxTimeMS"] = 1 if "getMore" in command else 3_000  # it can ask for endless work
         try:
             body = encode_exactly(command)
-        except (DocumentError, RecursionError):
+        except DocumentError, RecursionError:
             return
         try:
             link.send(_message(_OP_MSG, bytes(5) + body))

@@ -69,7 +69,7 @@ def test_requests_in_progress_are_bounded_and_few_if_responses_are_large(size: i
 def test_a_client_that_does_not_read_gets_no_further_parts_of_a_stream() -> None:
     sent = []
 
-    async def parts() -> AsyncGenerator[bytes, None]:
+    async def parts() -> AsyncGenerator[bytes]:
         for number in range(4):
             sent.append(number)
             yield b"%d\n" % number
@@ -231,7 +231,7 @@ def test_a_client_that_has_sent_everything_gets_its_responses_but_not_forever() 
 
 
 def test_a_server_that_stops_does_not_wait_for_an_endless_stream() -> None:
-    async def parts() -> AsyncGenerator[bytes, None]:
+    async def parts() -> AsyncGenerator[bytes]:
         yield b"part"
         await asyncio.get_running_loop().create_future()
 

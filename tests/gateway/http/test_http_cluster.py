@@ -64,7 +64,7 @@ def test_a_read_waits_for_a_change(address: str) -> None:
         assert (changed.result(), created.result()) == ((200, "running"), (200, "42"))
 
 
-def events(address: str, **headers: str) -> Generator[tuple[str, dict[str, object]], None, None]:
+def events(address: str, **headers: str) -> Generator[tuple[str, dict[str, object]]]:
     """Yield the cursor of the start without data, then each change with its cursor."""
     connection = HTTPConnection(address, timeout=60)
     connection.request("GET", "/v1/tables/default/watch", headers=headers)

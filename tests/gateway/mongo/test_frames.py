@@ -62,7 +62,7 @@ def test_a_cut_or_changed_frame_raises_no_other_error():
         for broken in (frame[:at], frame[:at] + b"\xff" + frame[at + 1 :], frame[:at] + b"\0" + frame[at + 1 :]):
             try:
                 frames.parse_request(broken)
-            except (BadFrame, frames.InvalidCommand):
+            except BadFrame, frames.InvalidCommand:
                 refused += 1
     assert refused > len(frame)
 

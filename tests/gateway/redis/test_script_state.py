@@ -268,4 +268,4 @@ def test_a_wrong_value_gets_an_error(redis, caplog, script):
 def test_the_error_without_lupa_names_the_remedy(redis, monkeypatch):
     monkeypatch.setattr(runner, "find_spec", lambda name: None)
     runner._require_lupa.cache_clear()
-    assert "Python 3.11 to 3.14" in redis("EVAL", "return 1", 0)
+    assert "Python 3.14 or 3.15" in redis("EVAL", "return 1", 0)

@@ -63,7 +63,7 @@ def record_point(recorder: Recorder, previous: Point | None) -> Steps[Point]:
         yield from _check_tables(snapshot)
         point = _point(recorder, previous, snapshot, cluster, time_ms)
         yield from _write(recorder, point, snapshot)
-    except (ZkvError, OSError):
+    except ZkvError, OSError:
         yield CloseRequest(snapshot.number)
         raise
     yield CloseRequest(snapshot.number)

@@ -77,7 +77,7 @@ def add(
     """
     try:
         (info,) = parse_group(member)
-    except (StartError, ValueError):
+    except StartError, ValueError:
         raise typer.BadParameter(f"{member!r} is not NAME=HOST:PORT/PUBLISHPORT") from None
     with o.connected(address, timeout) as client:
         client.ask(add_coordinator(info.name, info.address, info.publish)).result()

@@ -70,7 +70,7 @@ def _wait_until_complete(
         try:
             with o.connected(address, timeout_s) as client:
                 return _state_by(client, end, failures, app)
-        except (Timeout, Unavailable):
+        except Timeout, Unavailable:
             if time.monotonic() >= end:
                 raise
         time.sleep(_POLL_S)

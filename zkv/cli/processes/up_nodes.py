@@ -39,7 +39,7 @@ def change_node(data: Path, action: Action, node: str | None) -> None:
         try:
             with zkv.connect(*done.coordinators, timeout_s=2.0, keys=keys) as client:
                 nodes = client.shard_map().nodes
-        except (Timeout, Unavailable):
+        except Timeout, Unavailable:
             return False
         return runs == any(info.node == done.node and info.state is NodeState.UP for info in nodes)
 

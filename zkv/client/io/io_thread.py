@@ -164,7 +164,7 @@ class IoThread:
     def _wake(self) -> None:
         try:
             self._wake_end.send(b"w")
-        except (BlockingIOError, OSError):
+        except BlockingIOError, OSError:
             return  # the buffer is full, so the thread will wake up; or the socket is closed and the thread has ended
 
     def _run(self) -> None:

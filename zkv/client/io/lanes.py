@@ -69,7 +69,7 @@ class _Line:
             return _NO_REPLIES
         try:
             frame = decode_to_client(self.dealer.recv(NOW))
-        except (zmq.Again, BadFrame):
+        except zmq.Again, BadFrame:
             return _NO_REPLIES
         return frame if isinstance(frame, ReplyFrame) else _NO_REPLIES
 
@@ -311,6 +311,6 @@ class Lanes:
             return None
         try:
             line = self._lines[lane, address] = _Line(sockets.dealer(self._loop.context, target), target, now)
-        except (StartError, zmq.ZMQError):
+        except StartError, zmq.ZMQError:
             return None
         return line

@@ -349,7 +349,7 @@ class SocketLoop:
     def _subscribe(self, address: str) -> None:
         try:
             subscriber = self._subscribers[address] = sockets.subscriber(self._open.context, address)
-        except (StartError, zmq.ZMQError):
+        except StartError, zmq.ZMQError:
             self._retry_ms = now_ms() + _RETRY_MS
         else:
             self._register(None, subscriber)

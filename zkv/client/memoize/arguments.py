@@ -42,7 +42,7 @@ def text_of(value: object) -> str:
     """Return what `written` does, or "" for a value without a stable text."""
     try:
         return written(value)
-    except (TypeError, RecursionError):
+    except TypeError, RecursionError:
         return ""
 
 
@@ -206,7 +206,7 @@ def _is_assigned(value: object, name: str, cached: object) -> bool:
         return False
     try:
         return bool(getattr(type(value), name).func(value) != cached)
-    except (ArithmeticError, AttributeError, LookupError, RuntimeError, TypeError, ValueError):  # it cannot be computed
+    except ArithmeticError, AttributeError, LookupError, RuntimeError, TypeError, ValueError:  # it cannot be computed
         return True
 
 

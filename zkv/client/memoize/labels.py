@@ -27,7 +27,7 @@ def result_types(function: Callable[..., Any], codec: object) -> str:
     """Describe the codec and the return type, with the fields of all classes in them, equally in every process."""
     try:
         return _described(codec, []) + _described(return_type(function), [])
-    except (NameError, AttributeError, TypeError, SyntaxError):  # a function with a codec needs no valid annotation
+    except NameError, AttributeError, TypeError, SyntaxError:  # a function with a codec needs no valid annotation
         return _name(codec) + _name(getattr(function, "__annotations__", {}).get("return"))
 
 

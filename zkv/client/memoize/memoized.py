@@ -15,7 +15,6 @@ from zkv.client.renewal import AsyncRenewed, Renewed
 from zkv.client.runners import run, run_async, run_to_end
 from zkv.client.shared_methods import twin_of
 from zkv.client.transactions.plain_writes import refuse_plain_write
-from zkv.client.unawaited_writes import mark_as_async
 from zkv.core.apps.memoize.deletion import drop_results
 from zkv.core.apps.memoize.entry import Hit, MemoEntry, MemoPolicy, derived_in, hit_in, is_taken
 from zkv.core.apps.memoize.groupings import Grouping, Groupings, sweep
@@ -265,7 +264,7 @@ def refused_at_call(method: F) -> F:
         refuse_plain_write(self._client.ask)
         return method(self, *args, **kwargs)
 
-    mark_as_async(begin)
+    inspect.markcoroutinefunction(begin)
     return cast(F, begin)
 
 

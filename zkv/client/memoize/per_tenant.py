@@ -3,6 +3,7 @@
 Each use takes the current tenant at once, also if it is awaited later.
 """
 
+import inspect
 from collections.abc import Callable, Coroutine
 from functools import partial, wraps
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar
@@ -19,7 +20,6 @@ from zkv.client.memoize.memoized import (
 from zkv.client.runners import run, run_async
 from zkv.client.tenants.context import current_tenant, no_tenant, tenant_if_set
 from zkv.client.transactions.plain_writes import refuse_plain_write
-from zkv.client.unawaited_writes import mark_as_async
 from zkv.core.apps.memoize.entry import Hit, MemoEntry
 from zkv.core.apps.memoize.groupings import Grouping
 from zkv.core.apps.memoize.sources import Keys, StoredRows, read_rows
@@ -196,7 +196,7 @@ class AsyncPerTenantMemoized(_PerTenant[P, R], AsyncMemoized[P, R]):
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R]:
         return self._call(self._current(), *args, **kwargs)
 
-    mark_as_async(__call__)
+    inspect.markcoroutinefunction(__call__)
 
     async def _call(self, results: TenantResults, /, *args: P.args, **kwargs: P.kwargs) -> R:
         found = results.cached()

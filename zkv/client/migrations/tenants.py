@@ -180,7 +180,7 @@ class _TenantRun:
             yield from transaction.within(all_steps())
             if transaction.changes_rows:
                 yield from transaction.commit()
-        except (Conflict, DocumentError):
+        except Conflict, DocumentError:
             return False
         add_all(self.report, report)
         return True

@@ -56,7 +56,7 @@ class Admission:
         missing = self.records.missing(collection.records)
         try:
             yield from change_records(store, self.namespace, collection.id, add=missing)
-        except (AccessDeniedError, OutOfDiskSpace, QuotaExceeded):
+        except AccessDeniedError, OutOfDiskSpace, QuotaExceeded:
             self._searched = collection.id, collection.versions
             return
         if reason := (yield from self.other_name(store)):  # another model has written between the search and the record

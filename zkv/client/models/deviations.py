@@ -229,7 +229,7 @@ def _default_values(step: _Step, steps: Sequence[_Step], values: Values) -> list
         return None
     try:
         default = values.store(field.default(), field.shape, field.name)
-    except (ValueError, LookupError):  # a factory can also lack its context variable
+    except ValueError, LookupError:  # a factory can also lack its context variable
         return None
     return [one for one in index_values({"value": default}, ".".join(["value", *step.rest])) if one is not None]
 

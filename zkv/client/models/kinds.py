@@ -39,7 +39,7 @@ def lacks_required(stored: Document, fields: Sequence[Field], read: Callable[[Do
     if any(field.is_required and field.stored not in stored for field in fields):
         try:
             read(stored)
-        except (ValueError, TypeError, LookupError):
+        except ValueError, TypeError, LookupError:
             return True
     return False
 

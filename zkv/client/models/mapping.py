@@ -234,7 +234,7 @@ class ModelMapping(Generic[M]):
             raise DocumentError(what, Code.DocumentValidationFailure)
         try:
             self._require_kept(before, after)
-        except (ZkvError, NotBrief):  # from the meter of the operation
+        except ZkvError, NotBrief:  # from the meter of the operation
             raise
         except Exception as error:
             what = f"the write would leave an invalid {self.model.__name__} in {self.collection}: {error}"
@@ -249,7 +249,7 @@ class ModelMapping(Generic[M]):
             raise ValueError(f"a read would return another value for {place} than the stored one")
         try:
             read_before = before and self._as_read(before)
-        except (ValueError, TypeError):  # the update repairs an invalid document
+        except ValueError, TypeError:  # the update repairs an invalid document
             return
         if place := _outdated(old, read_before, new, read, name):
             raise ValueError(f"the model derives {place} from a changed field, so the update must set it too")

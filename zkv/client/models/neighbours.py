@@ -61,7 +61,7 @@ def _is_usable(model: ModelRecords) -> bool:
     """A model whose annotations zkv cannot read is refused by its own calls, and has stored nothing."""
     try:
         return model.mapping.fields is not None
-    except (Refused, NameError):
+    except Refused, NameError:
         return False
 
 

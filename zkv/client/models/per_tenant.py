@@ -18,7 +18,7 @@ from zkv.client.models.indexes import DeclaredIndexes, Indexes
 from zkv.client.models.methods import TENANTS_KEPT, Declaration, TypedAttributes, require_no_options
 from zkv.client.models.values import Times
 from zkv.client.tenants.context import current_tenant
-from zkv.client.unawaited_writes import is_async, mark_as_async
+from zkv.client.unawaited_writes import is_async
 from zkv.documents.store.layout.collection import Namespace
 
 C = TypeVar("C", bound=type)
@@ -39,7 +39,7 @@ def _forwarded(method: Callable[..., Any]) -> Callable[..., Any]:
         return method(self._bound(), *args, **kwargs)
 
     if is_async(method):
-        mark_as_async(forward)
+        inspect.markcoroutinefunction(forward)
     return forward
 
 

@@ -24,7 +24,7 @@ def parse_text(model: type, kind: type, text: str) -> Any:
     """Return the stored UUID or date that the model's library reads from a text, or else the text."""
     try:
         return Values("naive").store((by_pydantic if is_pydantic(model) else build)(kind, text), ANY, "a text")
-    except (ValueError, ArithmeticError):
+    except ValueError, ArithmeticError:
         return text
 
 

@@ -28,15 +28,11 @@ _WINDOWS_PATH: Final = (
     r"^\\\\(?:[\\?.]|[^\\]{0,255}(?:\\[^\\]*)?$)",
 )
 _NETWORK: Final = (r"^[0-9A-Fa-f]*[.:][^/]*$", r"/(?:0[0-9]|[0-9]{1,3}\.)")  # no length of the prefix, or a mask
-_MAPPED_IS_DOTTED: Final = "." in str(IPv6Address("::ffff:1.2.3.4"))  # it is from Python 3.13 on
 _IPV6: Final = (
     r"[A-F%]|(?:^|:)0(?:[0-9a-f]|:0(?:[:/]|$)|::)|::0(?:[:/]|$)",  # zeros that the short form leaves out
     r"^(?=[^/]{0,32}::)(?:[^:]{0,4}+:){7}",  # "::" for a single group
-    *(
-        [r"^::ffff:[0-9a-f]{1,4}:[0-9a-f]{1,4}(?:/|$)", r"^(?!::ffff:[0-9]{1,3}\.).{0,30}:[0-9]{1,3}\."]
-        if _MAPPED_IS_DOTTED
-        else [r":[0-9]{1,3}\."]
-    ),
+    r"^::ffff:[0-9a-f]{1,4}:[0-9a-f]{1,4}(?:/|$)",  # a mapped IPv4 address without dots
+    r"^(?!::ffff:[0-9]{1,3}\.).{0,30}:[0-9]{1,3}\.",  # any other address with dots
 )
 _HOST: Final = r"^[^/]{2,32}[/\\]{2}"
 _WEB: Final = "^(?:https?|wss?|ftp):"

@@ -240,7 +240,7 @@ def _undoes(read: Callable[[Document], Any], stored: Document, new: Document, na
     rest = {other: one for other, one in stored.items() if other != name}
     try:
         return written is SAVED or (read(rest) is not None and not _changes_model(read, rest, more))
-    except (ValueError, TypeError, LookupError):
+    except ValueError, TypeError, LookupError:
         return False
 
 
@@ -248,7 +248,7 @@ def _changes_model(read: Callable[[Document], Any], new: Document, more: Documen
     try:
         first, with_more, last = read(new), read(new | more), read(new)  # in this order, a clock is no difference
         return bool(first == last != with_more)
-    except (ValueError, TypeError, LookupError):  # the check of the write reports it
+    except ValueError, TypeError, LookupError:  # the check of the write reports it
         return False
 
 

@@ -249,7 +249,7 @@ def parsed(value: Any, shape: Shape, place: str, respells: bool) -> Any:
             return _FROM_TEXT[kind](value)
         if type(value) is str and is_url(kind):
             return kind(value)
-    except (ValueError, DecimalException, InvalidId):
+    except ValueError, DecimalException, InvalidId:
         raise Refused(f"the text for {place} is not a valid {kind.__name__}", "correct the value") from None
     if respells and type(value) is str and is_stored_as_text(kind):
         with suppress(ValueError):  # an invalid text matches no model, and the check of a write refuses it
@@ -290,5 +290,5 @@ def _serialized(model: Any, name: str, refused: Refused) -> Any:
     """Return what a pydantic model writes for a field in JSON. Raises `refused` if it writes nothing."""
     try:
         return model.model_dump(mode="json", include={name}, by_alias=False, round_trip=True, warnings=False)[name]
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except AttributeError, KeyError, TypeError, ValueError:
         raise Refused(str(refused), refused.advice) from None

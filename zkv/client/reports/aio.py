@@ -66,7 +66,7 @@ class AsyncReport(Generic[T]):
             async with waiting, of_copy, of_loop:
                 waiting.reschedule(None)
                 return await _in_thread(work, deadline)
-        except (Ended, TimeoutError):
+        except Ended, TimeoutError:
             raise request.timeout() from None
 
 

@@ -194,7 +194,7 @@ def _date(stored: Any, digits: Digits) -> date:
 def _time(stored: Any, _: Digits) -> time:
     try:
         value = time.fromisoformat(stored)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise _other_type(stored) from None
     if value.tzinfo is not None:
         raise Misfit("a time of day with a zone")
@@ -204,7 +204,7 @@ def _time(stored: Any, _: Digits) -> time:
 def _interval(stored: Any, digits: Digits) -> str:
     try:
         value = timedelta(0, float(_double(stored, digits)))
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         raise Misfit("a number that is no duration") from None
     sign, size = "-" if value.days < 0 else "", abs(value)
     return f"{sign}{size.days} days {sign}{size.seconds} seconds {sign}{size.microseconds} microseconds"

@@ -65,7 +65,7 @@ class CheckedReport:
         """The digits of a table only widen. So a failure that a deleted value can have caused leads to a new load."""
         try:
             return self._query(around, copy, fetch)
-        except (InvalidRequest, duckdb.DataError, duckdb.BinderException):
+        except InvalidRequest, duckdb.DataError, duckdb.BinderException:
             needed = {one.table.name for one in self._plan.needs}
             names = [name for name, table in copy.tables.items() if name in needed and table.may_be_too_wide]
             if not names or not copy.is_sound:
@@ -102,7 +102,7 @@ class CheckedReport:
         """A collection that the source refuses leaves the copy, so that it fails only the reports that read it."""
         try:
             return around.perform(copy.source.next_batch())
-        except (InvalidRequest, AccessDeniedError):
+        except InvalidRequest, AccessDeniedError:
             others = copy.tables.keys() - {one.table.name for one in self._plan.needs}
             with self._pool.working(copy, around.deadline):
                 copy.release(list(others or copy.tables))

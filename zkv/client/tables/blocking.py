@@ -1,7 +1,7 @@
 """Table handles of the synchronous client. A handle adds the name of a table and a codec to the client's calls."""
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
+from typing import Any, Generic, ParamSpec, Protocol, TypeVar, overload
 
 from zkv.client.arguments import deadline_after
 from zkv.client.iterators import ChangeIterator
@@ -25,12 +25,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 D = TypeVar("D")
 K = TypeVar("K", bound=Bytes)
-if TYPE_CHECKING:  # type checkers have this module; Python 3.11 has no defaults of type variables
-    from typing_extensions import TypeVar as WithDefault
-
-    Bound = WithDefault("Bound", str, bytes, default=str)
-else:
-    Bound = TypeVar("Bound", str, bytes)
+Bound = TypeVar("Bound", str, bytes, default=str)
 
 
 class _Client(Protocol):

@@ -36,7 +36,7 @@ def require_fitting_key(task: str, function: Callable[..., object], declared: Ta
         raise InvalidRequest(f"the key of task {task} is a coroutine or generator", advice="use a plain function")
     try:
         signature = inspect.signature(function, follow_wrapped=False)  # a wrapper can supply an argument
-    except (TypeError, ValueError):  # some built-in functions have none
+    except TypeError, ValueError:  # some built-in functions have none
         return
     bind = signature.bind_partial if declared.is_variadic else signature.bind  # callers can pass further arguments
     call = declared.blank_call()

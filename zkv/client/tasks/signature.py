@@ -214,8 +214,6 @@ def _returns_a_value(function: Callable[..., Any]) -> bool:
         follows_none = before.opname == "LOAD_CONST" and before.argval is None and not step.is_jump_target
         if step.opname == "RETURN_VALUE" and not follows_none:
             return True
-        if step.opname == "RETURN_CONST" and step.argval is not None:  # in Python 3.12 and 3.13
-            return True
     return False
 
 

@@ -8,6 +8,7 @@ on the stack, whichever thread or task resumes it. A task that was created while
 generator or to its consumer, and gets an error.
 """
 
+import inspect
 import sys
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractContextManager, ExitStack, nullcontext
@@ -21,7 +22,6 @@ from zkv import limits
 from zkv.client import guards
 from zkv.client.tenants.frames import frames_of_task, is_for_thread_pool, owning_generator
 from zkv.client.thread_context import keep_from_threads
-from zkv.client.unawaited_writes import mark_as_async
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import tenants
 from zkv.errors import InvalidRequest
@@ -119,7 +119,7 @@ def in_tenants_of_call(method: F) -> F:
     def begin(*args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
         return run(_all_current(), args, kwargs) if ENTRIES.get() or _running() else method(*args, **kwargs)
 
-    mark_as_async(begin)
+    inspect.markcoroutinefunction(begin)
     return cast(F, begin)
 
 
@@ -155,7 +155,7 @@ class _Entry:
         """Whether it began in the running context, and not in one of which this is a copy. Only a token can tell."""
         try:
             _probe.reset(self._token)
-        except (ValueError, RuntimeError):
+        except ValueError, RuntimeError:
             return False
         self._token = _probe.set(None)
         return True

@@ -19,7 +19,7 @@ def seconds(duration: Duration, name: str) -> float:
     try:
         if not isnan(duration):
             return float(duration)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         pass
     raise InvalidRequest(f"{name} must be a number of seconds or a timedelta, not {duration!r}")
 

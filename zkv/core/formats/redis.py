@@ -93,7 +93,7 @@ def _redis_lists(key: bytes, value: bytes) -> list[tuple[int, int]]:
     try:
         lists = _decode_redis_metadata(memoryview(value)[REDIS_HEADER_BYTES:])[1][:_LISTS_MAX]
         return [(sum(map(len, fields)), min(max(_redis_page_bytes(fields), 0), _PAGE_BYTES_MAX)) for fields in lists]
-    except (msgspec.DecodeError, RecursionError):  # no gateway has written the row
+    except msgspec.DecodeError, RecursionError:  # no gateway has written the row
         return []
 
 

@@ -338,7 +338,7 @@ class VersionedHeartbeat(NodeHeartbeat, tag=106, frozen=True, gc=False):
     """
 
 
-_Key = bytes  # within the class below, `bytes` is a field; annotations are evaluated there from Python 3.14 on
+_Key = bytes  # within the class below, `bytes` is a field, and annotations are evaluated there
 
 
 class ShardStats(Report, frozen=True, gc=False):

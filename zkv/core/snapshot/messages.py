@@ -15,7 +15,7 @@ _DIGESTS = Meta(max_length=4 * limits.SNAPSHOT_DIGESTS_PER_CHUNK)  # twice the p
 RowDigest = tuple[bytes, Annotated[int, Meta(ge=0, le=2**62)], bytes]  # last key, bytes and hash of some rows
 
 
-_Floor = bytes  # within the class below, `bytes` is a field; annotations are evaluated there from Python 3.14 on
+_Floor = bytes  # within the class below, `bytes` is a field, and annotations are evaluated there
 
 
 class SnapshotOffer(Message, tag=70, frozen=True, gc=False):

@@ -69,7 +69,7 @@ class PinnedRows:
         self._rows.close()
         self._scans.clear()
 
-    def _iterate(self) -> Generator[SnapshotRow, None, None]:
+    def _iterate(self) -> Generator[SnapshotRow]:
         while self._scans:
             kind, scan = self._scans.pop()
             for key, value in scan:

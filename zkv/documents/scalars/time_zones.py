@@ -29,7 +29,7 @@ def time_zone(name: str) -> datetime.tzinfo:
             return datetime.timezone(-offset if sign == "-" else offset)
     try:
         return ZoneInfo(name[:_NAME_CHARACTERS])
-    except (ValueError, OSError, LookupError, TypeError):
+    except ValueError, OSError, LookupError, TypeError:
         raise DocumentError(f'unrecognized time zone identifier: "{name[:200]}"', 40485) from None
 
 

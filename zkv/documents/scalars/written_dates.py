@@ -152,7 +152,7 @@ class WrittenDate:
         try:
             date = datetime.datetime(year, month, day, hour, minute, second, numbers.get("L", 0) * 1000)
             return date + datetime.timedelta(days=self._later_days(date))
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise unsupported(self.text, "a year outside 1 to 9999") from None
 
     def _later_days(self, date: datetime.datetime) -> int:

@@ -67,7 +67,7 @@ def encoded_size(key: bytes, *, descending: bool = False) -> int:
     """Return the length of the encoded value with which the key begins, or that of the key if the value is cut off."""
     try:
         return _after_value(key.translate(_FLIPPED) if descending else key, 0)
-    except (LookupError, ValueError, struct.error):
+    except LookupError, ValueError, struct.error:
         return len(key)
 
 

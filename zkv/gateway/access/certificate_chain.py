@@ -31,7 +31,7 @@ def read_chain(pem: bytes) -> list[Link]:
 
     try:
         return [link(one) for one in x509.load_pem_x509_certificates(pem)]
-    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         return []
 
 

@@ -92,7 +92,7 @@ async def upload_parts(
         async for part in parts:
             await run_async(ask, upload.write(part), timeout_s)
         return await run_async(ask, upload.finish(), timeout_s)
-    except (ZkvError, asyncio.CancelledError):
+    except ZkvError, asyncio.CancelledError:
         discard_later(ask, upload, timeout_s)
         raise
     finally:

@@ -13,5 +13,5 @@ def queued_bytes(transport: asyncio.BaseTransport) -> int | None:
         return None
     try:
         return int.from_bytes(fcntl.ioctl(own.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
-    except (OSError, ValueError):  # ValueError: it is closed
+    except OSError, ValueError:  # ValueError: it is closed
         return None

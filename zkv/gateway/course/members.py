@@ -214,7 +214,7 @@ async def _in_time(moves: Awaitable[None]) -> bool:
     try:
         async with asyncio.timeout(limits.COURSE_MOVES_WAIT_S_MAX):
             await moves
-    except (TimeoutError, Timeout, Unavailable):
+    except TimeoutError, Timeout, Unavailable:
         return False
     return True
 

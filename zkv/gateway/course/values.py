@@ -34,7 +34,7 @@ def _from_text(text: str) -> object:
         return text
     try:
         return json.loads(text, parse_constant=_refuse, parse_float=_finite)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text
 
 

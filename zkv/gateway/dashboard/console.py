@@ -479,7 +479,7 @@ def _open_table(call: Call, table: str) -> AsyncClient:
     return client
 
 
-async def _change_stream(changes: Changes) -> AsyncGenerator[bytes, None]:
+async def _change_stream(changes: Changes) -> AsyncGenerator[bytes]:
     """Encode the changes as events. Empty lists are sent only as often as the stream needs to stay alive."""
     loop, sent_s = asyncio.get_running_loop(), -inf
     async with aclosing(changes):

@@ -69,7 +69,7 @@ class Dashboard:
         }
         return Response(200, to_json(place))
 
-    async def _events(self) -> AsyncGenerator[bytes, None]:
+    async def _events(self) -> AsyncGenerator[bytes]:
         sent: ShardRows | None = None
         loop = asyncio.get_running_loop()
         while True:

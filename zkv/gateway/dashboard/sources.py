@@ -16,7 +16,7 @@ from zkv.errors import ConditionFailed
 from zkv.gateway.http import limits
 
 Shown = dict[str, object]  # a JSON object for the page
-Changes = AsyncGenerator[list[Shown], None]  # the first list is empty: it says that each later change follows
+Changes = AsyncGenerator[list[Shown]]  # the first list is empty: it says that each later change follows
 ANY: Final = "any"
 QUIET_S: Final = 5.0  # without changes; then a stream sends an empty list, so that rights and connection are checked
 

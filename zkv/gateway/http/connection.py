@@ -58,7 +58,7 @@ class _Reply:
         self.size = size
         self.started_s = started_s
         self.data = data
-        self.stream: AsyncGenerator[bytes, None] | None = None
+        self.stream: AsyncGenerator[bytes] | None = None
         self.endless = False
         self.is_sized = False  # the length of the stream is in the head
         self.future: asyncio.Future[Any] | None = None
@@ -403,7 +403,7 @@ class HttpConnection(Connection):
         if self.meter.line is not None:
             self.meter.settle()
 
-    async def _stream(self, reply: _Reply, parts: AsyncGenerator[bytes, None]) -> None:
+    async def _stream(self, reply: _Reply, parts: AsyncGenerator[bytes]) -> None:
         """Write a body in parts, no faster than the client reads it."""
         is_chunked = not reply.request.is_http_10 and not reply.is_sized
         async with aclosing(parts):

@@ -117,5 +117,5 @@ def _decoded(value: bytes | None) -> Stored | None:
     """Decode a stored response. Returns None if there is no row, or if another program has written it."""
     try:
         return _stored.decode(value) if isinstance(value, bytes) else None
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return None

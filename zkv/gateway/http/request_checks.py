@@ -136,9 +136,7 @@ async def finished(call: Call, handler: Coroutine[object, object, Response]) -> 
     return response._replace(stream=_while_permitted(call, response.stream, response))
 
 
-async def _while_permitted(
-    call: Call, parts: AsyncGenerator[bytes, None], response: Response
-) -> AsyncGenerator[bytes, None]:
+async def _while_permitted(call: Call, parts: AsyncGenerator[bytes], response: Response) -> AsyncGenerator[bytes]:
     """Yield the parts of a streamed response, until the user loses the right to it. A last part then says why.
 
     The stream of a value has a fixed length and no room for such a part, so it raises the error instead.

@@ -105,7 +105,7 @@ async def _get_large(
 
 async def _pieces(
     client: AsyncClient, table: str, key: bytes, value: LargeValue, charge: Charge
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     try:
         for start in range(0, value.size, value.piece_bytes):
             yield await run_async(client.ask, read_range(key, value, start, start + value.piece_bytes, table=table))

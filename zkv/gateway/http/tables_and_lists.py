@@ -135,7 +135,7 @@ async def current_map(client: AsyncClient) -> MapSnapshot:
 
 async def _lines(
     found: AsyncScanIterator, rows: AsyncIterator[VersionedRow], row: VersionedRow | None
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yield the rows as lines of JSON, in parts of about 32 KiB, beginning with the already read `row`.
 
     A last line has the count and the cursor, and says whether the scan is complete or has met an error.

@@ -34,7 +34,7 @@ async def watch(call: Call, table: bytes) -> Response:
     return Response(200, content_type=content_type, headers=STREAM_HEADERS, stream=parts, endless=True)
 
 
-async def _parts(feed: AsyncChangeIterator, as_lines: bool) -> AsyncGenerator[bytes, None]:
+async def _parts(feed: AsyncChangeIterator, as_lines: bool) -> AsyncGenerator[bytes]:
     """Yield the body of the stream: a part for each change, and the cursor at the start and after each quiet period.
 
     An error ends the stream with a part that has the problem and the cursor.

@@ -189,7 +189,7 @@ class Connection(AnyConnection):
                     break
         except BadFrame as error:
             self._refuse(error)
-        except (CloseConnection, asyncio.CancelledError):
+        except CloseConnection, asyncio.CancelledError:
             self.abort()
         self._running, self._running_bytes, self._is_serving = None, 0, False
         self.active_s = machine.monotonic_s()
@@ -213,7 +213,7 @@ class Connection(AnyConnection):
                 await self.writable()
                 reply = await self._reply_to(request)
             self._send(request, reply)
-        except (BadFrame, CloseConnection):
+        except BadFrame, CloseConnection:
             raise
         except InvalidCommand as error:
             self._send(envelope_of(start), error_reply(error.cause))

@@ -183,5 +183,5 @@ async def _read(reader: asyncio.StreamReader) -> list[Any]:
     try:
         length = int.from_bytes(await reader.readexactly(_LENGTH_BYTES))
         return list(msgpack.decode(await reader.readexactly(length)))
-    except (OSError, EOFError):
+    except OSError, EOFError:
         return []

@@ -51,7 +51,7 @@ class Reply(NamedTuple):
         seen = f"{self.request} answered {self.status} with {quoted}"
         try:
             found = msgspec.json.decode(text)
-        except (msgspec.DecodeError, RecursionError):
+        except msgspec.DecodeError, RecursionError:
             advice = "Return a JSON object, and check that no other program uses this port."
             raise StepFailed(f"{seen}, not JSON.", _ADVICE_BY_STATUS.get(self.status, advice)) from None
         if self.status != status:

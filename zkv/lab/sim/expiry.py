@@ -40,7 +40,7 @@ _READS_AT = (0.5, 0.95, 1.05, 1.3)  # a row is read at these multiples of its TT
 
 # A script yields a request with its deadline and gets the result or a ZkvError. Without a request, it pauses.
 Step = tuple[object, int]
-Script = Generator[Step, object, None]
+Script = Generator[Step, object]
 
 
 class ExpiryLoad:

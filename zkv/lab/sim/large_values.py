@@ -74,7 +74,7 @@ class LargeValueLoad:
     def _resume(self, steps: Steps[None], result: object, deadline_ms: int) -> None:
         try:
             step = steps.throw(result) if isinstance(result, ZkvError) else steps.send(result)
-        except (StopIteration, ZkvError):
+        except StopIteration, ZkvError:
             self.running -= 1
             return
         if isinstance(step, Pause):

@@ -32,7 +32,7 @@ _REQUEST_MS: Final = 3_000
 _POLL_MS: Final = 300
 
 # A script yields a request and gets the result or a ZkvError. Without a request, it pauses.
-Script = Generator[object, object, None]
+Script = Generator[object, object]
 
 
 class CacheLoad:

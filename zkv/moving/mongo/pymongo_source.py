@@ -239,7 +239,7 @@ def _connect(uri: str, password: str | None, timeout_s: float) -> tuple[pymongo.
                 datetime_conversion="DATETIME_AUTO",
                 **further,
             )
-    except (PyMongoError, ValueError, TypeError, OSError, UserWarning):
+    except PyMongoError, ValueError, TypeError, OSError, UserWarning:
         raise refusal from None
     database = unquote(rest.partition("?")[0].rstrip("/"))
     return client, ",".join(sorted(hosts.lower().split(","))), "" if database == "admin" else database

@@ -55,7 +55,7 @@ def _record(database: int, key: bytes, row: bytes, load: Callable[[bytes], Mappi
     assert isinstance(metadata.value, Collection)
     try:
         return Record(database, name, items_of(metadata.value), metadata.expires_ms)
-    except (MissingPage, OutdatedPage):
+    except MissingPage, OutdatedPage:
         return Record(database, name, "a page is missing", metadata.expires_ms)
 
 

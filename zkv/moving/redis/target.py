@@ -119,7 +119,7 @@ class Target:
         while True:
             try:
                 return await work()
-            except (Unavailable, Timeout, Overloaded):
+            except Unavailable, Timeout, Overloaded:
                 until_s = until_s or self._loop.time() + self._timeout_s
                 if self._loop.time() > until_s:
                     raise

@@ -19,7 +19,7 @@ while True:
         sys.stdout.write("served\n")
         sys.stdout.flush()
         number += 1
-    except (redis.RedisError, redis.exceptions.RedisClusterException):
+    except redis.RedisError, redis.exceptions.RedisClusterException:
         wait_s = 0.02
     if select.select([sys.stdin], [], [], wait_s)[0]:
         break

@@ -3,11 +3,10 @@
 import enum
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, TypeAliasType
 
 import pydantic
 from pydantic import BaseModel, BeforeValidator, Field, field_validator, model_validator
-from typing_extensions import TypeAliasType
 
 import zkv
 from tests.released.programs.program import Site, attempt, program, program_without_data

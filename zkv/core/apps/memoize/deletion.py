@@ -92,7 +92,7 @@ def _drop_at_once(table: str, prefix: bytes, is_wanted: IsWanted) -> Steps[bool]
         commit = commit_request(checks, deletions)
         commit.reservation = reservation
         yield commit
-    except (Conflict, TooLarge):
+    except Conflict, TooLarge:
         is_done = False
     yield from reservation.release()
     return is_done

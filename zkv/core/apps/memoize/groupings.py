@@ -96,7 +96,7 @@ def sweep(
             break
         try:
             yield from agreed_grouping(table, key, declared)
-        except (QuotaExceeded, OutOfDiskSpace):
+        except QuotaExceeded, OutOfDiskSpace:
             if must_record:
                 raise
             row = None

@@ -166,7 +166,7 @@ def wait_in_line(place: Place, conditions: Sequence[CheckRange], end_ms: float, 
         try:
             if (yield from place.wait(conditions, left_ms / 1_000)):
                 return True
-        except (Timeout, Unavailable):
+        except Timeout, Unavailable:
             return False  # the next read shows whether the shard answers within the client's timeout
     if left_ms > 0:
         yield Pause(left_ms / 1_000)

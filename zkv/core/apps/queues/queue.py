@@ -214,7 +214,7 @@ class WorkQueue(Generic[T]):
         yield from self._require_table()
         try:
             return (yield self._rows.batch(CheckVersion(key, version), Delete(key), *then)) is not None
-        except (QuotaExceeded, OutOfDiskSpace):  # without the dead letter, the batch looks like a new job
+        except QuotaExceeded, OutOfDiskSpace:  # without the dead letter, the batch looks like a new job
             if (yield ops.get(key, table=self._rows.table)) is not None:
                 raise
             return False

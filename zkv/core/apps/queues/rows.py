@@ -346,7 +346,7 @@ def key_with_id(key: bytes, value: bytes) -> bytes:
     """
     try:
         return key + msgspec.msgpack.decode(value, type=Record).id.encode()
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return key
 
 

@@ -221,7 +221,7 @@ class HeldTasks:
         operations = yield from self._after(replace(job.record, worker="", time_ms=0), options, ending)
         try:
             results = yield rows.batch(end_of_hold(rows, job), *operations)
-        except (QuotaExceeded, OutOfDiskSpace):
+        except QuotaExceeded, OutOfDiskSpace:
             if ending.result is None:
                 raise
             operations = completion(rows, options, job.record, ending.result, is_refused=True)

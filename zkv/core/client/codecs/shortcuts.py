@@ -19,7 +19,7 @@ def is_surely_equal(given: Any, decoded: Any, depth: int = 4) -> bool:
     """Whether two values have equal fields and items. False decides nothing, as for records below `depth`."""
     try:
         return type(given) is type(decoded) and _test_for(type(given))(given, decoded, depth)
-    except (AttributeError, KeyError):  # a field has no value
+    except AttributeError, KeyError:  # a field has no value
         return False
 
 

@@ -134,7 +134,7 @@ def _dataclass_check(kind: Any) -> Check:
         skip = None if field.is_required() else pydantic.WrapValidator(partial(_unless_default, field))
         functions[name] = Annotated[field.annotation, *(one for one in notes if type(one) is after), skip]
         limits[name] = Annotated[field.annotation, *(one for one in notes if type(one) is not after), skip]
-    typed_dict = partial(import_module("typing_extensions").TypedDict, "Fields", total=False)
+    typed_dict = partial(import_module("typing").TypedDict, "Fields", total=False)
     of_fields, of_limits = open_adapter(typed_dict(functions), **config), open_adapter(typed_dict(limits), **config)
     last = [after(one.func) for one in decorators.model_validators.values() if one.info.mode == "after"]
     of_whole = open_adapter(Annotated[Any, None, *last])
@@ -184,7 +184,7 @@ def _constraints(hint: Any) -> Check | None:
     notes = [] if _converts(hint) else _notes(hint)
     if not any(type(note).__module__.partition(".")[0] in ("pydantic", "annotated_types") for note in notes):
         return None
-    # annotated_types alone checks nothing, and pydantic does not know each type, such as `typing.TypedDict` in 3.11.
+    # annotated_types alone checks nothing, and pydantic does not know each type.
     with suppress(ImportError), suppress(import_module("pydantic").PydanticUserError):
         return partial(open_adapter(hint).validate_python, by_name=True)
     return None

@@ -41,5 +41,5 @@ def _tells_of_move(value: bytes) -> bool:
             return bool(note["names"][0][0] != note["names"][-1][0])
         is_rename = note["type"] == "rename"
         return bool(is_rename and note["ns"]["database"] != note["fields"]["operationDescription"]["to"]["db"])
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         return False  # no release writes such a note

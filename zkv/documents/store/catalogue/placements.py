@@ -274,7 +274,7 @@ class Placements(NamedTuple):
             try:
                 if (yield from stored.change(PER_TENANT if stored.shared is None else ADOPTED)):
                     break
-            except (AccessDeniedError, OutOfDiskSpace):
+            except AccessDeniedError, OutOfDiskSpace:
                 if creates:
                     raise
                 break

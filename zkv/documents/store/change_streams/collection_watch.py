@@ -225,7 +225,7 @@ class CollectionWatch(Generic[T]):
         """Wait for the name. A shard that does not answer within this wait has the client's time-out for `_look`."""
         try:
             return bool((yield TimeLimited(wait_for_any(TABLE, *self._absence), wait_s)))
-        except (Timeout, Unavailable):
+        except Timeout, Unavailable:
             return True
 
     def _look(self) -> Steps[None]:

@@ -70,7 +70,7 @@ def start_now(state: StoreState, scope: Scope, prefix: bytes) -> Steps[ResumeTok
         try:
             while feed.is_timed and feed.resolved < latest:  # or a lagging shard could give a write an earlier time
                 yield feed.next_request(until=latest)
-        except (HistoryGone, NoSuchTable):  # the table was replaced meanwhile
+        except HistoryGone, NoSuchTable:  # the table was replaced meanwhile
             continue
         if not feed.is_timed:
             return (yield from start_without_times(scope, prefix))
@@ -221,7 +221,7 @@ def _seek(scope: Scope, prefix: bytes, time: int) -> Steps[ResumeToken | None]:
             first = min(first, time_after(feed.resolved))
             feed = feed_after(prefix, None, since=max(first, 1))
             batch = yield feed.start_request()
-    except (HistoryGone, NoSuchTable):
+    except HistoryGone, NoSuchTable:
         return None
     passed = feed.kept_after  # the stream has no commit up to this time
     if first < time:

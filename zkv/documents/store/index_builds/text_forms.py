@@ -16,7 +16,7 @@ def may_rank() -> Steps[bool]:
     """
     try:
         yield admin.require_new_clients(is_optional=True)
-    except (NotPossible, Timeout, Unavailable):
+    except NotPossible, Timeout, Unavailable:
         return False
     return True
 

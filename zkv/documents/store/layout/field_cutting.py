@@ -121,7 +121,7 @@ def _fields(content: bytes, names: Collection[bytes] | None = None) -> list[_Fie
             if not name.isascii():
                 name.decode()  # `bson` refuses a name that is no UTF-8
             position = end
-    except (error, LookupError, ValueError):
+    except error, LookupError, ValueError:
         return None
     return None
 

@@ -56,7 +56,7 @@ class Uploads:
         """
         try:
             return (yield from steps)
-        except (Conflict, OutOfDiskSpace, QuotaExceeded, TooLarge):
+        except Conflict, OutOfDiskSpace, QuotaExceeded, TooLarge:
             yield from self.end()
             raise
 

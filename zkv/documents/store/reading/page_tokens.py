@@ -49,7 +49,7 @@ class PageTokens:
         try:
             content = urlsafe_b64decode(token + "==")[_CHECKSUM_BYTES:]
             fields = decode(content) if self._text(content) == token else {}
-        except (ValueError, DocumentError):
+        except ValueError, DocumentError:
             fields = {}
         ties, values = fields.get("t"), fields.get("v")
         if type(ties) is not int or ties not in (1, -1) or not self._are_values(values):

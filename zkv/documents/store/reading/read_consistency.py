@@ -139,7 +139,7 @@ def _on_snapshot(rows: SnapshotRows, opened: OpenCollection, read: Callable[[], 
             raise ChangedCollection
         opened.is_confirmed = True
         result = yield from _run(read(), rows.answer)
-    except (ZkvError, ChangedCollection):
+    except ZkvError, ChangedCollection:
         yield from rows.close()
         raise
     yield from rows.close()

@@ -197,7 +197,7 @@ def read_checked(
                 preparation = need.preparation
             if preparation is not None:
                 yield from preparation
-        except (ChangedCollection, NoSuchTable):
+        except ChangedCollection, NoSuchTable:
             catalogue.forget(namespace)
     return nothing
 
@@ -223,5 +223,5 @@ def read_on(opened: OpenCollection, steps: Steps[T]) -> Steps[T]:
     except MovedDocument:
         what = f"a document of {opened.collection.namespace} has got another shard key while the query was read"
         raise DocumentError(f"{what}; repeat the query", Code.QueryPlanKilled) from None
-    except (ChangedCollection, NoSuchTable):
+    except ChangedCollection, NoSuchTable:
         raise opened.gone() from None

@@ -184,7 +184,7 @@ def until_done(
             except SecondNull as found:
                 assert collection is not None
                 yield from state.allow_nulls(state, collection, found.index)
-            except (ChangedCollection, NoSuchTable):
+            except ChangedCollection, NoSuchTable:
                 state.catalogue.forget(namespace)
     except DocumentError as error:
         name = contention.name(namespace) if contention is not None else ""

@@ -53,7 +53,7 @@ def shape_of(state: StoreState, query: Query) -> Shape:
         spec = _with_bounds(query.filter, without_time)
         seen_as = [repr(query.collation or state.collation), id(query.form) if query.form else 0]
         content = encode({"": [spec, kinds, query.sort, query.hint, *seen_as]})
-    except (DocumentError, RecursionError):  # the search reports what is wrong
+    except DocumentError, RecursionError:  # the search reports what is wrong
         return Shape()
     return Shape() if _UNSHARED.search(content) else Shape(blake2b(content, digest_size=32).digest(), times)
 

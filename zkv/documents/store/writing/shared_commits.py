@@ -118,7 +118,7 @@ def _store_sessions(own: _Write) -> Steps[bool]:
     try:
         if absent and not (yield from store_placeholders(absent, only_deletes=own.changes[0].after is None)):
             raise Interfered
-    except (OutOfDiskSpace, QuotaExceeded):
+    except OutOfDiskSpace, QuotaExceeded:
         return False
     return True
 

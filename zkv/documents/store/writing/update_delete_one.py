@@ -73,9 +73,9 @@ def _try_alone(state: StoreState, namespace: Namespace, write: PendingWrite) -> 
         if change is None:
             return None if is_cached else answer  # only a write checks a cached document
         yield from commit_changes(state, collection, [change])
-    except (ChangedCollection, NoSuchTable):
+    except ChangedCollection, NoSuchTable:
         state.catalogue.forget(namespace)
         return None
-    except (Interfered, Refused, NewMultikey):
+    except Interfered, Refused, NewMultikey:
         return None
     return answer

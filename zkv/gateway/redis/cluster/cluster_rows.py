@@ -187,7 +187,7 @@ class ClusterRows:
             async with self._client.snapshot(*map(table_name, by_database), timeout_s=limits.REQUEST_S) as snapshot:
                 for database, keys in by_database.items():
                     rows |= await keys_of_snapshot(self._client, snapshot.contents, database, keys, elsewhere)
-        except (NoSuchTable, SnapshotGone):
+        except NoSuchTable, SnapshotGone:
             return None
         if [one for one in parts if one not in by_database and await has_table(self._client, table_name(one))]:
             return None  # it can have had keys at the moment of the snapshot

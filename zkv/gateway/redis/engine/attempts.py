@@ -465,7 +465,7 @@ class Attempts(Generic[T]):
         """
         try:
             return self._used.is_one_moment or await self._rows.hold(working_set.required)
-        except (TooLarge, NotPossible):  # only a snapshot helps
+        except TooLarge, NotPossible:  # only a snapshot helps
             self._conflicts, self._may_only_read = max(self._conflicts, limits.READ_CONFLICTS_MAX), True
             return False
 

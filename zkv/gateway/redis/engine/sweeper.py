@@ -48,7 +48,7 @@ _PARTS: Final = 4  # the most paged lists of a value
 def _repeated_after_error(current: Pass) -> Iterator[None]:
     try:
         yield
-    except (ZkvError, RedisError):
+    except ZkvError, RedisError:
         current.repeat_at(r.now_ms())
 
 
@@ -121,7 +121,7 @@ class Sweeper:
             del to_sweep[pages]
             try:
                 await self._sweep_key(pages)
-            except (ZkvError, RedisError):  # the next pass finds them
+            except ZkvError, RedisError:  # the next pass finds them
                 return
 
     async def _sweep_key(self, pages: PagesOfKey) -> None:

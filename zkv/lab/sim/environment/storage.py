@@ -436,7 +436,7 @@ class SimulatedStore:
             self.data_dir.disk.cut_power_within(self._rng.randint(0, calls))
             try:
                 self._put(job)
-            except (PowerLoss, DiskFull, FlushFailed):
+            except PowerLoss, DiskFull, FlushFailed:
                 self.data_dir.may_keep(job)
         if power:
             self.data_dir.disk.lose_power()

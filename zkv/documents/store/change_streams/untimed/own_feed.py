@@ -49,7 +49,7 @@ class OwnFeed:
             return False
         try:
             batch = yield from self._read(_WAIT_S, key if self._single_reads < _SINGLE_READS_MAX else None)
-        except (HistoryGone, Timeout, Unavailable):
+        except HistoryGone, Timeout, Unavailable:
             return False  # the error can be that of another shard; the stream meets it in its turn
         self._kept.append(batch)
         self._kept_bytes += bytes_of(batch.changes)

@@ -330,6 +330,6 @@ def _check_memory(c: ScriptContext) -> None:
 def _require_lupa() -> None:
     if find_spec("lupa") is None:
         raise RedisError(
-            "ERR scripts need the Python package lupa: run the gateway with Python 3.11 to 3.14, "
+            "ERR scripts need the Python package lupa: run the gateway with Python 3.14 or 3.15, "
             "for which it has wheels, and install it with pip"
         )

@@ -203,7 +203,7 @@ class WorkerProcess(asyncio.Protocol):
     def _take_message(self, end: int) -> m.Question | m.Outcome:
         try:
             message: m.Question | m.Outcome = m.decode_in_gateway(memoryview(self._input)[m.HEADER.size : end])
-        except (ValueError, msgspec.DecodeError, RecursionError):
+        except ValueError, msgspec.DecodeError, RecursionError:
             raise WorkerFailed("it has sent a damaged message") from None
         del self._input[:end]
         if self._input and type(message) is not m.Statement:

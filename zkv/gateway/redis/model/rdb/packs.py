@@ -30,7 +30,7 @@ def read_listpack(data: bytes) -> list[bytes]:
         while at < end:
             tick()
             at = _read_elements(data, at, min(at + _TICK_BYTES, end), items)
-    except (IndexError, KeyError):
+    except IndexError, KeyError:
         at = -1
     if at != end or not _is_whole(data, data[4:6], items):
         raise Damaged("a listpack is not valid")

@@ -89,7 +89,7 @@ def _read_node(reader: Reader, key: bytes, elements: list[bytes]) -> list[Entry]
                 entries.append((ms + more_ms & _MASK, number + more & _MASK, pairs))
         if at == len(elements) and len(entries) == int(elements[0]):
             return entries
-    except (IndexError, ValueError, struct.error):
+    except IndexError, ValueError, struct.error:
         pass
     raise Damaged("the entries of a stream are not valid")
 

@@ -118,7 +118,7 @@ async def _send(session: "Session", replies: Sequence[Reply]) -> None:
             if len(small) >= _SENT_BYTES and not await _write(session, small):
                 return
         wire.write(bytes(small))
-    except (RedisError, ZkvError):
+    except RedisError, ZkvError:
         wire.close()
     finally:
         charge.set(0)

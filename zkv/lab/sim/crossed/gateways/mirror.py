@@ -126,7 +126,7 @@ class Mirror:
         """Ignore refused commands and wrong events within the block if the table may have been dropped meanwhile."""
         try:
             yield
-        except (Refused, WrongReply):
+        except Refused, WrongReply:
             if not self._scene.has_loss(keys.TABLE, self._since_ns):
                 raise
 

@@ -40,7 +40,7 @@ def _plain_table(lua: Any, data: bytes) -> Any:
     try:
         value = msgpack.unpackb(data, raw=True, max_ext_len=0, ext_hook=_refuse_extension)
         return lua.table_from(value, recursive=True) if isinstance(value, list | dict) else None
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

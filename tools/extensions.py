@@ -53,7 +53,7 @@ _COLD: Final = re.compile(
     r"|/(replica_lifecycle|restart|settings|snapshot_requests)\.py"
     r"|node/repair/|shard/salvage/|/(damage_restart|damaged_replicas|disk_watch|rocks_links|rocks_scrub|scrubber)\.py"
 )
-_BASES: Final = re.compile(r"^ *class \w+\((.*?)\):", re.MULTILINE | re.DOTALL)
+_BASES: Final = re.compile(r"^ *class \w+(?:\[[^(\n]*?\])?\((.*?)\):", re.MULTILINE | re.DOTALL)
 _IMPORTS: Final = re.compile(r"^ *from (\S+) import (\([^)]*\)|[^#\n]*)", re.MULTILINE)
 # mypyc adds slots itself and rejects `slots=True`.
 _SLOTS: Final = re.compile(r"^(\s*@dataclass)(?:\(slots=True\)|(\(.*), slots=True|(\()slots=True, )", re.MULTILINE)
@@ -62,7 +62,7 @@ _SLOTS: Final = re.compile(r"^(\s*@dataclass)(?:\(slots=True\)|(\(.*), slots=Tru
 # tuple, and at two compiled errors that have the same name in one function.
 _INTERPRETED: Final = re.compile(
     r"\((Message|msgspec\.Struct|Struct|StorageError)\b|^import weakref|^if __name__|def __next__\(|\bAsyncIterator\["
-    r"|^@dataclass.*\nclass \w+\(Generic\[|^class \w+\([^)]*\b(tag|frozen)=",
+    r"|^@dataclass.*\nclass \w+\[|^class \w+\([^)]*\b(tag|frozen)=",
     re.MULTILINE,
 )
 _WITH_ASYNCIO: Final = ("zkv/lab/sim/gateways", "zkv/lab/sim/crossed")  # they have or use heirs of asyncio's classes

@@ -14,7 +14,6 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 from statistics import median
-from typing import TypeVar
 
 import zkv
 from zkv.client.runners import run_async
@@ -25,7 +24,6 @@ from zkv.core.formats import apps, tenants
 from zkv.core.formats.documents import DOCUMENTS
 from zkv.testing import Cluster
 
-T = TypeVar("T")
 _TENANTS, _ROUNDS, _WRITERS = 1_000, 7, 32
 _ROUND_S, _IDLE_S, _READS = 1, 10, 100
 _FOLLOWED, _UNFOLLOWED = "shop", "blog"
@@ -58,7 +56,7 @@ class _Trial:
         threads = [one for pid in self._pids for one in Path(f"/proc/{pid}/task").glob("*/schedstat")]
         return sum([int(one.read_text(encoding="ascii").split()[0]) for one in threads]) / 1e9
 
-    async def steps(self, steps: Steps[T]) -> T:
+    async def steps[T](self, steps: Steps[T]) -> T:
         return await run_async(self._client.ask, steps, 30)
 
     async def insert(self, collection: bytes) -> None:

@@ -154,7 +154,7 @@ def check_view_of_gateway(host: Host, data: str) -> None:
     host.run(f"{inside} cat /etc/zkv/admin.keys /etc/zkv/gateway.pem")
     for path in ("/etc/zkv/node.keys", f"{data}/node/identity.json"):
         assert "Permission denied" in host.run(f"{inside} cat '{path}'", status=1)
-    assert host.run(f"{inside} python3 -c 'import tempfile; print(tempfile.gettempdir())'") == f"{data}/tmp/gateway"
+    assert host.run(f"{inside} python3.14 -c 'import tempfile; print(tempfile.gettempdir())'") == f"{data}/tmp/gateway"
 
 
 def test_hosts_are_added_and_replaced(tmp_path: Path) -> None:

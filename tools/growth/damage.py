@@ -14,7 +14,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from random import Random
-from typing import TypeVar
 
 import zkv
 from tools.criteria import report
@@ -33,8 +32,6 @@ _PAUSE_S = 0.02
 _POLL_S = 0.2
 _ROUND_S = 120
 _FLIP_AGAIN_S = 20  # the engine can replace the damaged bytes with a copy that it has read before
-
-T = TypeVar("T")
 
 
 class Load:
@@ -102,7 +99,7 @@ def flip(directory: Path, needle: bytes) -> bool:
     return is_found
 
 
-def _wait(condition: Callable[[], T], what: str) -> T:
+def _wait[T](condition: Callable[[], T], what: str) -> T:
     end_s = time.monotonic() + _ROUND_S
     while not (result := condition()):
         if time.monotonic() > end_s:

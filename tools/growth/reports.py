@@ -23,7 +23,7 @@ from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from functools import partial
 from multiprocessing import get_context
-from typing import Final, TypeVar
+from typing import Final
 
 from bson import Decimal128, encode
 
@@ -43,7 +43,6 @@ _OF_TENANT: Final = 10  # documents
 _WRITERS, _WRITER_THREADS, _READER_THREADS = 2, 16, 4
 _SLOWDOWN_MAX: Final = 1.5
 
-T = TypeVar("T")
 Job = tuple[str, range]  # a tenant, and the ids of documents
 
 
@@ -111,7 +110,7 @@ def _report(address: str, jobs: Sequence[Job]) -> dict[str, float]:
     return {"seconds": round(seconds, 2), "peak_mb": (after.peak_bytes - before.memory_bytes) // _MB}
 
 
-def _measure(
+def _measure[T](
     address: str, write: Callable[[str, Sequence[T]], None], written: Sequence[T], reported: Sequence[Job]
 ) -> dict[str, float]:
     """Write in several processes, and then report in a new one."""

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import cache, cached_property
 from importlib import import_module
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import psutil
 import redis
@@ -18,7 +18,6 @@ from zkv.lab.bench.peers.store_process import StoreProcesses
 from zkv.lab.bench.resource_usage import cpu_s_of
 from zkv.testing import Cluster
 
-T = TypeVar("T")
 PEERS: Final = ("mongodb", "redis", "postgres")  # each other side of a row is an interface of zkv
 TIMEOUT_S: Final = 120
 _SETTLE_S: Final = 5.0
@@ -90,7 +89,7 @@ class CpuTime:
         return float(sum(self._servers.values()) + time.process_time() + own.children_user + own.children_system)
 
 
-def filled(fill: Callable[[Store], T]) -> Callable[[Store], T]:
+def filled[T](fill: Callable[[Store], T]) -> Callable[[Store], T]:
     """Decorate a function that stores data. It runs once, and returns when the servers have ended their later work."""
 
     @cache

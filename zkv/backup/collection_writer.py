@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import TypeVar
 
 from msgspec import structs
 
@@ -17,8 +16,6 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.collection_restores import SavedCollection
 from zkv.errors import InvalidRequest, NotPossible, TableExists, ZkvError
-
-T = TypeVar("T")
 
 
 def namespace_of(text: str) -> Namespace:
@@ -66,7 +63,7 @@ class CollectionWriter:
             raise TableExists(what, advice="--replace replaces them, and --as gives another name")
         return found
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         return documents.run(self._client.ask, steps)
 
     @contextmanager

@@ -5,9 +5,8 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final, TypeVar
+from typing import Final
 
-T = TypeVar("T")
 _CHECK_S: Final = 0.1
 _conditions: Final[list[Callable[[], bool]]] = []  # of the whole process, as signals are
 
@@ -28,7 +27,7 @@ def check_interruption() -> None:
         raise KeyboardInterrupt
 
 
-def call_interruptibly(call: Callable[[], T], waiting: Callable[[float], None] = lambda waited_s: None) -> T:
+def call_interruptibly[T](call: Callable[[], T], waiting: Callable[[float], None] = lambda waited_s: None) -> T:
     """Run a blocking call in another thread, so that the caller can be interrupted. Returns the call's result.
 
     An OSError of the call is raised here, and any other exception becomes an OSError. Several times a second, `waiting`

@@ -10,14 +10,13 @@ import re
 import time
 from collections.abc import Callable
 from datetime import timedelta
-from typing import Final, TypeVar
+from typing import Final
 
 from obstore.exceptions import BaseError
 from obstore.store import S3Store
 
 from zkv.backup.interruptions import call_interruptibly
 
-T = TypeVar("T")
 log = logging.getLogger(__name__)
 
 # This is the fixed part of each deadline, beside the time for the bytes. A request without a reply is repeated with the
@@ -52,7 +51,7 @@ class Requests:
         self._bucket, self._prefix, self._allow_http = bucket, prefix, allow_http
         self._clients: dict[tuple[float, float], S3Store] = {}
 
-    def send(self, address: str, size: int, request: Callable[[S3Store], T]) -> T:
+    def send[T](self, address: str, size: int, request: Callable[[S3Store], T]) -> T:
         """Run a request that transfers `size` bytes, and return its result.
 
         Only a request that misses its deadline is run again, up to ATTEMPTS times in all. It must be safe to repeat,
@@ -72,7 +71,7 @@ class Requests:
             attempt += 1
             log.warning("zkv: %s: S3 has not completed a request in %g s; attempt %d begins", address, limit_s, attempt)
 
-    def send_in_parts(self, address: str, part_bytes: int, step: Callable[[S3Store], T]) -> T:
+    def send_in_parts[T](self, address: str, part_bytes: int, step: Callable[[S3Store], T]) -> T:
         """Run one step of a multipart upload, and return its result.
 
         The library does all the repeating here, because only it holds the parts that are in flight.
@@ -99,7 +98,7 @@ class Requests:
         return self._clients[limit_s, retry_s]
 
 
-def _call(address: str, call: Callable[[], T]) -> T:
+def _call[T](address: str, call: Callable[[], T]) -> T:
     try:
         return call()
     except FileNotFoundError as error:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import zkv
 from zkv.backup.format import Content, LargePart, with_keys
@@ -17,8 +17,6 @@ from zkv.documents.store.layout.requests import Steps, if_table
 from zkv.documents.store.operations.collection_restores import SavedTenant
 from zkv.documents.store.operations.tenant_restores import TenantRestore, exists_already
 from zkv.errors import ZkvError
-
-T = TypeVar("T")
 
 
 class ChosenTenant(NamedTuple):
@@ -115,5 +113,5 @@ class TenantWriter:
                 self.held.append(restore.target)
             del self._left[prefix]
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         return documents.run(self._client.ask, steps)

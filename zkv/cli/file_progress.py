@@ -7,14 +7,12 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import BinaryIO, Protocol, TypeVar
+from typing import BinaryIO, Protocol
 
 from zkv.cli.render import data_output, is_terminal
 from zkv.storage.whole_files import whole_file
 
 _REPORT_ROWS = 500
-
-T = TypeVar("T")
 
 
 class ReportProgress(Protocol):
@@ -54,7 +52,7 @@ def writing_with_seeks(path: str) -> Iterator[BinaryIO]:
         target.flush()
 
 
-def counted(rows: Iterable[T], report: ReportProgress) -> Iterator[T]:
+def counted[T](rows: Iterable[T], report: ReportProgress) -> Iterator[T]:
     """Yield the rows unchanged, and call `report` with their count after every _REPORT_ROWS rows and at the end."""
     count = 0
     for count, row in enumerate(rows, 1):

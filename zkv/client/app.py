@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from types import UnionType
-from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Final, Literal, Self, Unpack, overload
 
 from zkv.client import runners
 from zkv.client.app_connections import AppConnection
@@ -43,10 +43,6 @@ if TYPE_CHECKING:  # bson is loaded at the first use
     from zkv.client.models.values import Times
     from zkv.client.reports.blocking import Report
 
-H = TypeVar("H", bound=Hook)
-P = ParamSpec("P")
-R = TypeVar("R")
-T = TypeVar("T")
 # With the timeouts of the last attempt and of the request, this stays below the 30 s at which gunicorn kills a worker.
 START_WAIT_S: Final = 15
 
@@ -145,7 +141,7 @@ class App:
         tenant = tenant_if_set(self._name)
         return None if tenant is None else tenant.name
 
-    def around_job(self, hook: H) -> H:
+    def around_job[H: Hook](self, hook: H) -> H:
         """Decorate a generator that gets each RunningJob, and yields once while it runs. It cannot suppress an error.
 
         A function that returns a context manager serves too. The first hook is the outermost.
@@ -202,7 +198,7 @@ class App:
         codec_options: "CodecOptions[Any] | None" = None,
     ) -> "Collection": ...
     @overload
-    def collection(
+    def collection[T](
         self,
         name: str,
         model: type[T],
@@ -213,7 +209,7 @@ class App:
         tag: str | None = None,
     ) -> "TypedCollection[T]": ...
     @refusing_as_stored
-    def collection(
+    def collection[T](
         self,
         name: str,
         model: type[T] | None = None,
@@ -257,9 +253,9 @@ class App:
     @overload
     def queue(self, name: str, *, codec: Literal["text"], **options: Unpack[PolicyOptions]) -> Queue[str]: ...
     @overload
-    def queue(self, name: str, *, codec: type[T], **options: Unpack[PolicyOptions]) -> Queue[T]: ...
+    def queue[T](self, name: str, *, codec: type[T], **options: Unpack[PolicyOptions]) -> Queue[T]: ...
     @overload
-    def queue(self, name: str, *, codec: Codec[T], **options: Unpack[PolicyOptions]) -> Queue[T]: ...
+    def queue[T](self, name: str, *, codec: Codec[T], **options: Unpack[PolicyOptions]) -> Queue[T]: ...
     @overload
     def queue(self, name: str, *, codec: UnionType | type[Any], **options: Unpack[PolicyOptions]) -> Queue[Any]: ...
     def queue(
@@ -277,7 +273,7 @@ class App:
         return Queue(self._connection.ask, queue)
 
     @needs_options
-    def memoize(
+    def memoize[**P, R](
         self,
         *,
         ttl_s: Duration,
@@ -318,7 +314,7 @@ class App:
         timeout_s: Duration | None = None,
     ) -> "Report[dict[str, Any]]": ...
     @overload
-    def sql(
+    def sql[T](
         self,
         query: str,
         values: Sequence[object] | Mapping[str, object] = (),
@@ -366,7 +362,7 @@ class App:
         )
         return Report(request)
 
-    def transact(self, run: Callable[[Transaction], T], *, timeout_s: Duration | None = None) -> T:
+    def transact[T](self, run: Callable[[Transaction], T], *, timeout_s: Duration | None = None) -> T:
         """Call `run(txn)` and commit, as `Client.transact` does. The app's handles join it by `within(txn)`."""
         return self._connection.started().transact(run, timeout_s=timeout_s)
 

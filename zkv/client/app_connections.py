@@ -4,7 +4,7 @@ The app starts at the first request on each connection, and again after its tabl
 """
 
 from collections.abc import Awaitable
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from zkv.client import runners
@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from zkv.client.aio import AsyncClient
     from zkv.client.client import Client
 
-T = TypeVar("T")
-C = TypeVar("C", bound="Client | AsyncClient")
 _connections: "WeakSet[_Connection[Any]]" = WeakSet()
 
 
@@ -31,7 +29,7 @@ def restart_all() -> None:
         connection._started = None
 
 
-class _Connection(Generic[C]):
+class _Connection[C: "Client | AsyncClient"]:
     """Knows whether an app must start, with either client."""
 
     def __init__(self, client: C, start: AppStart) -> None:
@@ -70,7 +68,7 @@ class AppConnection(_Connection["Client"]):
             self._started = connection
         return client
 
-    def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> ResultFuture[T]:
+    def ask[T](self, request: Request[T], *, timeout_s: Duration | None = None) -> ResultFuture[T]:
         """Submit a request. Its timeout begins after the start."""
         return self.started().ask(request, timeout_s=timeout_s)
 
@@ -98,7 +96,7 @@ class AsyncAppConnection(_Connection["AsyncClient"]):
             self._started = connection
         return client
 
-    def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> Awaitable[T]:
+    def ask[T](self, request: Request[T], *, timeout_s: Duration | None = None) -> Awaitable[T]:
         """Submit a request. Its timeout begins after the start."""
         if self._started == self.client._connection and self.knows_table():
             return self.client.ask(request, timeout_s=timeout_s)
@@ -118,6 +116,6 @@ class AsyncAppConnection(_Connection["AsyncClient"]):
         client = await self.started()
         return await client._prepared_read(request)
 
-    async def _ask_after_start(self, request: Request[T], timeout_s: Duration | None) -> T:
+    async def _ask_after_start[T](self, request: Request[T], timeout_s: Duration | None) -> T:
         client = await self.started()
         return await client.ask(request, timeout_s=timeout_s)

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable, Iterable
 from functools import wraps
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from zkv import limits
 from zkv.core.client.durations import Duration, seconds
@@ -12,7 +12,6 @@ from zkv.core.protocol.connection_string import FORM
 from zkv.errors import InvalidRequest
 from zkv.net.keys import KeyFile as KeyFile  # for the clients
 
-F = TypeVar("F", bound=Callable[..., Any])
 Given = str | Iterable[str]  # "HOST:PORT", several of them separated by commas, or several strings
 LOCAL_ADDRESS: Final = "127.0.0.1:7400"  # where `zkv up` listens
 _GATEWAY_URL: Final = re.compile(r"(https?|rediss?|mongodb)://")
@@ -63,7 +62,7 @@ def _address_error(address: str, reason: str, addresses: Iterable[str]) -> Inval
     return InvalidRequest(f"{what}: it {reason}")
 
 
-def refusing_as_stored(method: F) -> F:
+def refusing_as_stored[F: Callable[..., Any]](method: F) -> F:
     """Let a method that opens a collection say what replaces `as_stored`. Only to delete it would change results."""
 
     @wraps(method)

@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from types import UnionType
-from typing import TYPE_CHECKING, Any, Literal, ParamSpec, Self, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Literal, Self, Unpack, overload
 
 from zkv.client import runners
 from zkv.client.aio import AsyncClient
@@ -44,11 +44,6 @@ if TYPE_CHECKING:  # bson is loaded at the first use
     from zkv.client.models.indexes import Indexes
     from zkv.client.models.values import Times
     from zkv.client.reports.aio import AsyncReport
-
-H = TypeVar("H", bound=Hook)
-P = ParamSpec("P")
-R = TypeVar("R")
-T = TypeVar("T")
 
 
 @twin_of(App)
@@ -116,7 +111,7 @@ class AsyncApp:
         tenant = tenant_if_set(self._name)
         return None if tenant is None else tenant.name
 
-    def around_job(self, hook: H) -> H:
+    def around_job[H: Hook](self, hook: H) -> H:
         self._tasks.add_hook(hook)
         return hook
 
@@ -156,7 +151,7 @@ class AsyncApp:
         codec_options: "CodecOptions[Any] | None" = None,
     ) -> "AsyncCollection": ...
     @overload
-    def collection(
+    def collection[T](
         self,
         name: str,
         model: type[T],
@@ -167,7 +162,7 @@ class AsyncApp:
         tag: str | None = None,
     ) -> "AsyncTypedCollection[T]": ...
     @refusing_as_stored
-    def collection(
+    def collection[T](
         self,
         name: str,
         model: type[T] | None = None,
@@ -200,9 +195,9 @@ class AsyncApp:
     @overload
     def queue(self, name: str, *, codec: Literal["text"], **options: Unpack[PolicyOptions]) -> AsyncQueue[str]: ...
     @overload
-    def queue(self, name: str, *, codec: type[T], **options: Unpack[PolicyOptions]) -> AsyncQueue[T]: ...
+    def queue[T](self, name: str, *, codec: type[T], **options: Unpack[PolicyOptions]) -> AsyncQueue[T]: ...
     @overload
-    def queue(self, name: str, *, codec: Codec[T], **options: Unpack[PolicyOptions]) -> AsyncQueue[T]: ...
+    def queue[T](self, name: str, *, codec: Codec[T], **options: Unpack[PolicyOptions]) -> AsyncQueue[T]: ...
     @overload
     def queue(
         self, name: str, *, codec: UnionType | type[Any], **options: Unpack[PolicyOptions]
@@ -221,7 +216,7 @@ class AsyncApp:
         return AsyncQueue(self._connection.ask, queue)
 
     @needs_options
-    def memoize(
+    def memoize[**P, R](
         self,
         *,
         ttl_s: Duration,
@@ -257,7 +252,7 @@ class AsyncApp:
         timeout_s: Duration | None = None,
     ) -> "AsyncReport[dict[str, Any]]": ...
     @overload
-    def sql(
+    def sql[T](
         self,
         query: str,
         values: Sequence[object] | Mapping[str, object] = (),
@@ -291,7 +286,7 @@ class AsyncApp:
         return AsyncReport(request)
 
     @in_tenants_of_call
-    async def transact(
+    async def transact[T](
         self, run: Callable[[AsyncTransaction], Awaitable[T]], *, timeout_s: Duration | None = None
     ) -> T:
         client = await self._connection.started()

@@ -3,18 +3,14 @@
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv import limits
 from zkv.core.client.operations import all_of, key_of, key_twice
 from zkv.core.client.request import KeyRequest, LongBatch
 
-K = TypeVar("K")
-V = TypeVar("V")
-T = TypeVar("T")
 
-
-def row_slices(rows: Mapping[K, V]) -> Iterator[Mapping[K, V]]:
+def row_slices[K, V](rows: Mapping[K, V]) -> Iterator[Mapping[K, V]]:
     """Copy the rows and return them in slices, at least one.
 
     An argument that is not a mapping is passed on unchanged, so that the call itself reports the wrong type.
@@ -24,7 +20,7 @@ def row_slices(rows: Mapping[K, V]) -> Iterator[Mapping[K, V]]:
     return map(dict, _slices(zip(list(rows), list(rows.values()), strict=True)))
 
 
-def key_slices(keys: Iterable[K]) -> Iterator[list[K]]:
+def key_slices[K](keys: Iterable[K]) -> Iterator[list[K]]:
     """Return the keys in slices, at least one. Raises InvalidRequest.
 
     A collection is copied at once. An iterator is consumed slice by slice.
@@ -37,7 +33,7 @@ def is_short(given: object) -> bool:
     return isinstance(given, Sized) and len(given) <= limits.BATCH_OPERATIONS_MAX
 
 
-async def all_keys(keys: Iterable[K]) -> list[K]:
+async def all_keys[K](keys: Iterable[K]) -> list[K]:
     """Return the keys as a list, and let other tasks run between the slices."""
     found: list[K] = []
     for some in key_slices(keys):
@@ -47,7 +43,7 @@ async def all_keys(keys: Iterable[K]) -> list[K]:
     return found
 
 
-async def merged(convert: Callable[[T], dict[K, V]], slices: Iterator[T]) -> dict[K, V]:
+async def merged[T, K, V](convert: Callable[[T], dict[K, V]], slices: Iterator[T]) -> dict[K, V]:
     """Call `convert` for each slice and merge the resulting dicts. Other tasks run between the slices."""
     found = convert(next(slices))
     for some in slices:
@@ -56,12 +52,12 @@ async def merged(convert: Callable[[T], dict[K, V]], slices: Iterator[T]) -> dic
     return found
 
 
-async def converted(convert: Callable[[list[K], T], dict[K, V]], keys: Iterable[K], results: T) -> dict[K, V]:
+async def converted[K, T, V](convert: Callable[[list[K], T], dict[K, V]], keys: Iterable[K], results: T) -> dict[K, V]:
     """Compute `convert(keys, results)` for one slice of the keys at a time, and merge the resulting dicts."""
     return await merged(lambda some: convert(some, results), key_slices(keys))
 
 
-async def joined(requests: Iterator[KeyRequest[T]], *, refuses_repetition: bool) -> KeyRequest[T]:
+async def joined[T](requests: Iterator[KeyRequest[T]], *, refuses_repetition: bool) -> KeyRequest[T]:
     """Join the requests of all slices into one batch, in which each key occurs once.
 
     With `refuses_repetition`, a repeated key raises InvalidRequest. Building a slice can also raise TooLarge.
@@ -85,7 +81,7 @@ def _rows(request: KeyRequest[Any]) -> tuple[object, ...]:
     return request.rows if isinstance(request, LongBatch) else request.items
 
 
-def _slices(items: Iterator[T]) -> Iterator[list[T]]:
+def _slices[T](items: Iterator[T]) -> Iterator[list[T]]:
     yield list(islice(items, limits.BATCH_OPERATIONS_MAX))
     while some := list(islice(items, limits.BATCH_OPERATIONS_MAX)):
         yield some

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
 from types import TracebackType
-from typing import TypeVar, cast
+from typing import cast
 
 from zkv.client.arguments import Given, KeyFile, deadline_after
 from zkv.client.io.socket_loop import open_sockets
@@ -16,7 +16,6 @@ from zkv.errors import ZkvError
 from zkv.net.clock import now_ms
 from zkv.net.poller import File, Source
 
-T = TypeVar("T")
 Done = Callable[[object], None]  # gets the result or the ZkvError
 
 
@@ -77,7 +76,7 @@ class CallbackClient:
         if isinstance(results[0], ZkvError):
             raise results[0]
 
-    def run(self, steps: Steps[T]) -> T:
+    def run[T](self, steps: Steps[T]) -> T:
         """Send the steps of an operation, run turns until it has ended, and return its result or raise its error.
 
         Each step must be a single request or a `Together`.

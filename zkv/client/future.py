@@ -11,14 +11,13 @@ import sys
 from collections import deque
 from collections.abc import Callable
 from threading import Lock
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from zkv.client import guards
 from zkv.core.client.attempts import NEVER
 from zkv.errors import Effect, Timeout, ZkvError
 from zkv.net.clock import now_ms
 
-T_co = TypeVar("T_co", covariant=True)
 _CHECK_S: Final = 0.25  # the maximum delay of a wakeup that an interrupted thread did not pass on
 _PENDING: Final = object()  # the outcome of an unfinished call
 _LATE_MS: Final = 500  # the I/O thread has this long after the deadline to report the error itself
@@ -62,7 +61,7 @@ class WakeupChain:
             self.wake_next()
 
 
-class ResultFuture(Generic[T_co]):
+class ResultFuture[T]:
     """The result of a call in progress, from `client.ask` or a pipeline. Any thread may read it, repeatedly."""
 
     __slots__ = ("_chain", "_deadline_ms", "_has_waiter", "_is_write", "_lock", "_outcome", "retrieved")
@@ -134,7 +133,7 @@ class ResultFuture(Generic[T_co]):
         self.wait()
         return self._outcome if isinstance(self._outcome, ZkvError) else None
 
-    def result(self) -> T_co:
+    def result(self) -> T:
         """Wait, then return the result or raise the error."""
         self.wait()
         self.retrieved = True

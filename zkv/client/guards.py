@@ -20,12 +20,10 @@ import weakref
 from collections.abc import Callable
 from functools import wraps
 from threading import RLock, get_ident
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, cast
 
 from zkv.errors import Effect, Forked, InvalidRequest
 
-F = TypeVar("F", bound=Callable[..., Any])
-T = TypeVar("T")
 IO_THREADS: Final[set[int]] = set()  # the identifiers of all I/O threads in this process
 
 
@@ -69,7 +67,7 @@ def current_process() -> Process:
     return _process
 
 
-def in_this_process(function: F) -> F:
+def in_this_process[F: Callable[..., Any]](function: F) -> F:
     """Wrap the function so that it raises Forked in a forked child. Objects with state in this process use it."""
     process = _process
 
@@ -95,7 +93,7 @@ class Mutex:
         self._lock.release()
 
 
-class PerProcess(Generic[T]):
+class PerProcess[T]:
     """A value that each process creates for itself."""
 
     def __init__(self, create: Callable[[], T]) -> None:
@@ -206,7 +204,7 @@ def warn_unclosed() -> None:
     warnings.warn("a zkv client was never closed: use `with`, or call `close`", ResourceWarning, stacklevel=2)
 
 
-def refuses_table_name(scan: F) -> F:
+def refuses_table_name[F: Callable[..., Any]](scan: F) -> F:
     """Decorate `scan` of a client so that it refuses a lone positional key that is the name of a table.
 
     `scan("orders")` reads the table "orders" on a snapshot, but on a client it would read the default table from that

@@ -6,24 +6,23 @@ the consumer arrives. Then it is sent again, with the time that is left of the c
 
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from zkv.client import guards
 from zkv.client.future import ResultFuture
 from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
 from zkv.core.client.durations import Duration, seconds
-from zkv.core.client.paging import Fetch, MakeRequest, Pending
+from zkv.core.client.paging import Fetch, MakeRequest
 from zkv.core.client.request import Request
 from zkv.core.client.scan import must_fetch_again
 from zkv.errors import ZkvError
 from zkv.net import machine
 
-T = TypeVar("T")
 FeedStart = tuple[Awaitable[ChangeBatch], Callable[[], None]]  # the second is the result of `HeldCalls.hold`
 _REQUEST_S: Final = 60.0  # without a time limit of the caller, the request for changes is repeated
 
 
-class _Prefetch(Generic[T, Pending]):
+class _Prefetch[T, Pending]:
     """A request that is sent at once, ahead of its use, and is repeated once if it has failed by then.
 
     `again` builds the repeated request. `default_s` is the client's timeout, which applies without `timeout_s`.
@@ -56,7 +55,7 @@ class _Prefetch(Generic[T, Pending]):
         return request is not None
 
 
-class Prefetch(_Prefetch[T, ResultFuture[T]]):
+class Prefetch[T](_Prefetch[T, ResultFuture[T]]):
     """A request that the synchronous client has sent before its result is needed."""
 
     def wait(self) -> ResultFuture[T]:
@@ -68,7 +67,7 @@ class Prefetch(_Prefetch[T, ResultFuture[T]]):
         return self._pending
 
 
-class AsyncPrefetch(_Prefetch[T, Awaitable[T]]):
+class AsyncPrefetch[T](_Prefetch[T, Awaitable[T]]):
     """A request that the asyncio client has sent ahead of its use. It can be awaited again after a cancellation."""
 
     def __await__(self) -> Generator[object, None, T]:
@@ -81,7 +80,7 @@ class AsyncPrefetch(_Prefetch[T, Awaitable[T]]):
         return (yield from self._pending.__await__())
 
 
-class _Feed(Generic[Pending]):
+class _Feed[Pending]:
     """The state of a ChangeIterator or AsyncChangeIterator.
 
     If an interrupt or a cancellation ends a wait, its request stays in `_pending`, and the next call uses its result.

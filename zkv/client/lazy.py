@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Sequence
 from functools import partial
-from typing import TypeVar
 from weakref import WeakSet
 
 from zkv.client import guards
@@ -19,7 +18,6 @@ from zkv.client.io.socket_loop import SocketLoop, open_sockets, target_of
 from zkv.core.client.durations import Duration
 from zkv.errors import InvalidRequest
 
-L = TypeVar("L", "LazyClient", "AsyncLazyClient")
 _clients: "WeakSet[LazyClient | AsyncLazyClient]" = WeakSet()
 
 
@@ -123,7 +121,7 @@ class AsyncLazyClient(AsyncClient):
             forget_cluster(self)
 
 
-def connecting_like(client: Client | AsyncClient, lazy: L) -> L:
+def connecting_like[L: ("LazyClient", "AsyncLazyClient")](client: Client | AsyncClient, lazy: L) -> L:
     """Give a new lazy client the cluster, login, timeout and declared models of `client`, and return it."""
     lazy._timeout_ms = client._timeout_ms
     vars(lazy)["_models"] = models_of(client)

@@ -2,16 +2,15 @@
 
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from zkv.client.thread_context import keep_from_threads
 
-A = TypeVar("A", bound=Callable[..., Any])
 RUNS: Final = ContextVar[tuple[Any, ...]]("zkv.transactions", default=())  # at most one FunctionRun for each cluster
 keep_from_threads(RUNS)
 
 
-def own_writes(ask: A) -> A:
+def own_writes[A: Callable[..., Any]](ask: A) -> A:
     """Return a client's `ask` that refuses no write."""
 
     def send(request: object, **options: Any) -> Any:

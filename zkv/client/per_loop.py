@@ -3,12 +3,9 @@
 import asyncio
 import weakref
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class PerLoop(Generic[T]):
+class PerLoop[T]:
     """A value that each event loop creates for itself. A caller outside any loop gets a new one each time."""
 
     def __init__(self, create: Callable[[], T]) -> None:

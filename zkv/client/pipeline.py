@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Callable
 from types import GenericAlias, TracebackType
-from typing import Concatenate, Final, ParamSpec, Self, TypeVar
+from typing import Concatenate, Final, Self
 
 from zkv.client import guards
 from zkv.client.future import ResultFuture
@@ -17,13 +17,11 @@ from zkv.core.client.operations import Bytes, Level, Value
 from zkv.core.client.request import WRITE, KeyRequest, LongBatch, Request
 from zkv.errors import InvalidRequest
 
-P = ParamSpec("P")
-T = TypeVar("T")
 OUTSTANDING_MAX: Final = 8_192  # to bound memory, a method then waits for the oldest result
 TURN_KEYS_MAX: Final = 10_000
 
 
-def _request(call: Callable[P, calls.Call[T]]) -> Callable[Concatenate["Pipeline", P], ResultFuture[T]]:
+def _request[**P, T](call: Callable[P, calls.Call[T]]) -> Callable[Concatenate["Pipeline", P], ResultFuture[T]]:
     def method(self: "Pipeline", /, *args: P.args, **kwargs: P.kwargs) -> ResultFuture[T]:
         return self._add(*call(*args, **kwargs))
 
@@ -105,7 +103,7 @@ class Pipeline:
         if unretrieved and error is None:
             unretrieved[0].result()
 
-    def _add(self, request: Request[T], timeout_s: Duration | None) -> ResultFuture[T]:
+    def _add[T](self, request: Request[T], timeout_s: Duration | None) -> ResultFuture[T]:
         if self._process.is_forked_child:  # the test spares each call a function call
             self._process.check()
         if isinstance(request, KeyRequest) and (self._has_written or request.kind == WRITE):
@@ -117,7 +115,7 @@ class Pipeline:
         outstanding.append(future)
         return future
 
-    def _keep_order(self, request: KeyRequest[T]) -> None:
+    def _keep_order[T](self, request: KeyRequest[T]) -> None:
         """Give the request a Turn, or else let it wait for all earlier calls. No Turn follows a call without one.
 
         The reads before the first write have none, because it would add a third to their time. Nor has a very long

@@ -7,7 +7,7 @@ asyncio is imported at its first use, so that the synchronous client does not lo
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager, nullcontext, suppress
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from zkv.client import guards
 from zkv.client.future import ResultFuture
@@ -21,7 +21,6 @@ from zkv.errors import ZkvError
 if TYPE_CHECKING:
     import asyncio
 
-T = TypeVar("T")
 _FINISH_S: Final = 1.0  # a cancelled caller waits this long for the end of its operation
 _RUNNING: Final["set[asyncio.Task[Any]]"] = set()  # an event loop refers to its tasks only weakly
 _NO_MUTEX: Final = nullcontext()
@@ -30,16 +29,16 @@ _NO_MUTEX: Final = nullcontext()
 class Ask(Protocol):
     """The signature of `Client.ask`."""
 
-    def __call__(self, request: Request[T], *, timeout_s: Duration | None = None) -> ResultFuture[T]: ...
+    def __call__[T](self, request: Request[T], *, timeout_s: Duration | None = None) -> ResultFuture[T]: ...
 
 
 class AsyncAsk(Protocol):
     """The signature of `AsyncClient.ask`."""
 
-    def __call__(self, request: Request[T], *, timeout_s: Duration | None = None) -> Awaitable[T]: ...
+    def __call__[T](self, request: Request[T], *, timeout_s: Duration | None = None) -> Awaitable[T]: ...
 
 
-def run(
+def run[T](
     ask: Ask, steps: Steps[T], timeout_s: Duration | None = None, mutex: AbstractContextManager[object] = _NO_MUTEX
 ) -> T:
     """Send each request that `steps` yields, wait for its outcome, and return the operation's result.
@@ -65,7 +64,7 @@ def run(
             steps.close()
 
 
-async def run_async(ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = None) -> T:
+async def run_async[T](ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = None) -> T:
     """Send each request that `steps` yields, await its outcome, and return the operation's result.
 
     `timeout_s` applies to each step. A cancellation ends the operation.
@@ -87,7 +86,7 @@ async def run_async(ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None =
         steps.close()
 
 
-async def run_to_end(
+async def run_to_end[T](
     ask: AsyncAsk,
     steps: Steps[T],
     timeout_s: Duration | None = None,
@@ -107,7 +106,7 @@ async def run_to_end(
         raise
 
 
-def start(work: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
+def start[T](work: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
     """Start a task that may outlast its caller. Its error is not logged."""
     import asyncio
 
@@ -144,7 +143,7 @@ def submit(ask: AsyncAsk, step: Request[Any], timeout_s: Duration | None = None)
     return asyncio.gather(*[ask(one, timeout_s=timeout_s) for one in step.requests], return_exceptions=True)
 
 
-async def _or_if_cancelled(ask: AsyncAsk, result: Awaitable[T], request: Request[Any]) -> T:
+async def _or_if_cancelled[T](ask: AsyncAsk, result: Awaitable[T], request: Request[Any]) -> T:
     import asyncio
 
     try:

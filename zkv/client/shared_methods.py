@@ -5,14 +5,12 @@ A class and its asyncio twin have the same methods. The twin gets the docstrings
 
 import inspect
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
-C = TypeVar("C", bound=type)
-F = TypeVar("F", bound=Callable[..., Any])
 _SELF = inspect.Parameter("self", inspect.Parameter.POSITIONAL_OR_KEYWORD)
 
 
-def defined_by(source: Callable[..., Any], method: F, result: object) -> F:
+def defined_by[F: Callable[..., Any]](source: Callable[..., Any], method: F, result: object) -> F:
     """Give `method`, which passes its arguments on to `source`, the name, docstring and parameters of `source`.
 
     Its return type is shown as `result`.
@@ -24,7 +22,7 @@ def defined_by(source: Callable[..., Any], method: F, result: object) -> F:
     return method
 
 
-def twin_of(original: type) -> Callable[[C], C]:
+def twin_of[C: type](original: type) -> Callable[[C], C]:
     """Decorates an asyncio class: its methods without a docstring get that of the synchronous class."""
 
     def decorate(twin: C) -> C:

@@ -1,7 +1,6 @@
 """`app.tenants`, which creates, lists and drops the tenants of an app."""
 
 from collections.abc import AsyncIterator, Iterator
-from typing import Generic, TypeVar
 
 from zkv.client.app_connections import AppConnection, AsyncAppConnection
 from zkv.client.migrations.declarations import Declarations
@@ -20,10 +19,8 @@ from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import InvalidRequest
 
-C = TypeVar("C", AppConnection, AsyncAppConnection)
 
-
-class _Directory(Generic[C]):
+class _Directory[C: (AppConnection, AsyncAppConnection)]:
     """The operations of both kinds of app."""
 
     def __init__(

@@ -7,13 +7,14 @@ method therefore notes its name in the transaction as soon as it is called, and 
 import inspect
 from collections.abc import Callable, Coroutine
 from functools import wraps
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
-F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 Unawaited = Callable[..., list[str] | None]
 
 
-def awaited_before_commit(owner: str, unawaited_of: Unawaited) -> Callable[[F], F]:
+def awaited_before_commit[F: Callable[..., Coroutine[Any, Any, Any]]](
+    owner: str, unawaited_of: Unawaited
+) -> Callable[[F], F]:
     """Decorates an async method that can add writes to a transaction. `owner` names its object in the error.
 
     `unawaited_of` gets the values of all arguments. It returns the list of the transaction, or None without one.

@@ -7,25 +7,24 @@ running operation, because only its runner can pause it.
 from collections.abc import Callable
 from contextvars import Context, ContextVar, copy_context
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkv.documents.meter import CURRENT, Meter
 
-T = TypeVar("T")
 _MEANINGS: Final[dict[ContextVar[Any], Callable[[Any], object]]] = {CURRENT: lambda _: None}
 
 
-def call_for(caller: Context, function: Callable[..., T], *arguments: Any) -> T:
+def call_for[T](caller: Context, function: Callable[..., T], *arguments: Any) -> T:
     """Call a function with a copy of the caller's variables. Any thread may do so at any time."""
     return caller.copy().run(_metered, CURRENT.get(), function, arguments)
 
 
-def for_this_caller(function: Callable[..., T]) -> Callable[..., T]:
+def for_this_caller[T](function: Callable[..., T]) -> Callable[..., T]:
     """Return the function bound to the present variables, whoever calls it later."""
     return partial(call_for, copy_context(), function)
 
 
-def compare_by(variable: ContextVar[T], meaning: Callable[[T], object]) -> None:
+def compare_by[T](variable: ContextVar[T], meaning: Callable[[T], object]) -> None:
     """Let two values of one of zkv's own variables count as the same if they have an equal `meaning`."""
     _MEANINGS[variable] = meaning
 
@@ -38,11 +37,11 @@ def have_same_variables(one: Context, other: Context) -> bool:
     )
 
 
-def _mean_the_same(variable: ContextVar[T], one: T, other: T) -> bool:
+def _mean_the_same[T](variable: ContextVar[T], one: T, other: T) -> bool:
     meaning = _MEANINGS.get(variable)
     return meaning is not None and meaning(one) == meaning(other)
 
 
-def _metered(meter: Meter, function: Callable[..., T], arguments: tuple[Any, ...]) -> T:
+def _metered[T](meter: Meter, function: Callable[..., T], arguments: tuple[Any, ...]) -> T:
     CURRENT.set(meter)
     return function(*arguments)

@@ -15,13 +15,12 @@ from concurrent.futures import Executor
 from contextvars import ContextVar
 from itertools import chain, islice
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkv.budget import PROCESS
 from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 
-T = TypeVar("T")
 _LOOP_ITEMS: Final = 64  # between two ticks
 _SORT_ITEMS: Final = 2_048  # between two ticks
 _GRAIN_BYTES: Final = 64 * 1024  # the count of the process follows that of an evaluation in such steps
@@ -72,14 +71,14 @@ class Meter:
         """Whether the runner would refuse the next request of the operation, for example because of its time limit."""
         return False
 
-    def run_long(self, function: Callable[[], T]) -> T:
+    def run_long[T](self, function: Callable[[], T]) -> T:
         """Call a pure function that takes a bounded but long time and cannot tick, and return its result.
 
         This base class calls it directly. A runner on an event loop lets other operations run meanwhile.
         """
         return function()
 
-    def run_in(self, executor: Executor, function: Callable[[], T]) -> T:
+    def run_in[T](self, executor: Executor, function: Callable[[], T]) -> T:
         """Let the executor call a function that blocks, as on a disk, and return the function's result.
 
         This base class only waits. A runner on an event loop lets other operations run meanwhile. If the operation must
@@ -167,7 +166,7 @@ def grow(size: int) -> None:
     CURRENT.get().grow(size)
 
 
-def each(items: Collection[T]) -> Iterable[T]:
+def each[T](items: Collection[T]) -> Iterable[T]:
     """Return the items for a single loop that ticks at its start, and again after every 64 items."""
     if len(items) > _LOOP_ITEMS:
         return chain.from_iterable(_parts(iter(items), _LOOP_ITEMS))
@@ -175,13 +174,13 @@ def each(items: Collection[T]) -> Iterable[T]:
     return items
 
 
-def _parts(items: Iterator[T], size: int) -> Iterator[list[T]]:
+def _parts[T](items: Iterator[T], size: int) -> Iterator[list[T]]:
     while part := list(islice(items, size)):
         tick()
         yield part
 
 
-def ticking(function: Callable[[Any], T]) -> Callable[[Any], T]:
+def ticking[T](function: Callable[[Any], T]) -> Callable[[Any], T]:
     """Return the function with a tick before each call."""
 
     def call(value: Any) -> T:
@@ -191,7 +190,7 @@ def ticking(function: Callable[[Any], T]) -> Callable[[Any], T]:
     return call
 
 
-def ordered(items: Collection[T], key: Callable[[T], Any] | None = None, *, reverse: bool = False) -> list[T]:
+def ordered[T](items: Collection[T], key: Callable[[T], Any] | None = None, *, reverse: bool = False) -> list[T]:
     """Return the items as a stably sorted list, like `sorted`, but tick meanwhile so that a long sort can pause."""
     values = list(items)
     keys: list[Any] = values if key is None else list(map(key, each(values)))

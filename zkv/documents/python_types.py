@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import datetime
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import bson
 from bson.codec_options import CodecOptions
@@ -17,7 +17,6 @@ from zkv.documents.errors import Code, DocumentError, UnsupportedArgument
 from zkv.documents.store.layout.bson_codec import Document, decode, encode, encode_with
 from zkv.errors import Effect
 
-T = TypeVar("T")
 _SCALARS: Final = frozenset((str, int, float, bool, bytes, datetime, bson.ObjectId, type(None)))
 
 
@@ -38,7 +37,7 @@ class PythonTypes:
         """Return a caller's document as `DocumentStore.insert` takes it. Raises DocumentError."""
         return document if self._options is None else encode_with(document, self._options)
 
-    def given(self, value: T, searches: object = None) -> T:
+    def given[T](self, value: T, searches: object = None) -> T:
         """Convert a caller's filter, update or other argument. Raises DocumentError.
 
         `searches` has the parts of the value in which a pattern can search strings. None stands for all.
@@ -51,7 +50,7 @@ class PythonTypes:
                     value = decode(encode({"": value}))[""]
         return value
 
-    def returned(self, value: T, effect: Effect = "none") -> T:
+    def returned[T](self, value: T, effect: Effect = "none") -> T:
         """Convert a result, which can have exact parts. Raises DocumentError with this `effect`."""
         converted: T = self.decode(encode({"": value}), effect)[""]
         return converted

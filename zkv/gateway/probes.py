@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Coroutine
 from contextlib import suppress
 from threading import Event
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from zkv.client.aio import AsyncClient
 from zkv.errors import ZkvError
@@ -16,8 +16,6 @@ from zkv.gateway.http.health_and_metrics import Overview, shared_statuses
 from zkv.gateway.workers.links import Workers
 from zkv.server.probes import STARTING
 from zkv.server.process_group import ALONE, Place
-
-T = TypeVar("T")
 
 
 class Supervision(NamedTuple):
@@ -77,7 +75,7 @@ class GatewayProbes:
             return f"{STARTING}: it waits for the coordinators"
         return await self._overview.unready_reason()
 
-    def _ask(self, question: Coroutine[Any, Any, T], timeout_s: float) -> T | None:
+    def _ask[T](self, question: Coroutine[Any, Any, T], timeout_s: float) -> T | None:
         answer = asyncio.run_coroutine_threadsafe(question, self._loop)
         try:
             return answer.result(timeout_s)

@@ -4,7 +4,7 @@ A read uses the cache only if it needs nothing but the current rows. A cache hit
 """
 
 import asyncio
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.budget import PROCESS
 from zkv.client.aio import AsyncClient, cache_of
@@ -12,10 +12,8 @@ from zkv.core.client.cache.read_cache import MISS
 from zkv.core.client.request import KeyRequest
 from zkv.gateway import limits
 
-T = TypeVar("T")
 
-
-def ask_cached(client: AsyncClient, read: KeyRequest[T], timeout_s: float) -> "asyncio.Future[T]":
+def ask_cached[T](client: AsyncClient, read: KeyRequest[T], timeout_s: float) -> "asyncio.Future[T]":
     """Answer a read from the cache, or else send it with `client.ask`.
 
     After a cache hit, the returned future is already done. The caller must have checked the right to read.

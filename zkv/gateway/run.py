@@ -11,7 +11,7 @@ from contextlib import AsyncExitStack
 from functools import partial
 from importlib.util import find_spec
 from types import MappingProxyType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import zkv
 from zkv.client.aio import AsyncClient
@@ -39,7 +39,6 @@ from zkv.server.process_tuning import raise_open_files_limit, tune_gc, tune_mall
 from zkv.server.watchdog import start_watchdog
 
 log = logging.getLogger("zkv")
-T = TypeVar("T")
 _BACKLOG: Final = 2_048  # connections that wait while the gateway is busy; with more, clients wait seconds longer
 _KEEPALIVE_OPTIONS: Final = (
     "TCP_KEEPALIVE" if sys.platform == "darwin" else "TCP_KEEPIDLE",
@@ -173,7 +172,7 @@ async def _connect(
     return client, access, clock.state
 
 
-async def _answered(ask: Callable[[], Awaitable[T]]) -> T:
+async def _answered[T](ask: Callable[[], Awaitable[T]]) -> T:
     """Return the result of `ask`, which is repeated without limit while the cluster is unavailable.
 
     Raises StartError if the cluster refuses the gateway's keys.

@@ -10,12 +10,10 @@ from concurrent.futures import Executor, Future
 from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, BinaryIO, Final, ParamSpec, TypeVar
+from typing import Any, BinaryIO, Final
 
 from zkv.documents.meter import CURRENT
 
-P = ParamSpec("P")
-T = TypeVar("T")
 BUFFER_BYTES = 256 * 1024  # smaller writes are collected
 _ONLY_CACHED: Final[int | None] = getattr(os, "RWF_NOWAIT", None)  # Linux has it
 
@@ -37,7 +35,7 @@ class _FileThread(Executor):
             self._thread = threading.Thread(target=self._run, name="zkv-files", daemon=True)
             self._thread.start()
 
-    def submit(self, function: Callable[P, T], /, *arguments: P.args, **options: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, function: Callable[P, T], /, *arguments: P.args, **options: P.kwargs) -> Future[T]:
         future: Future[T] = Future()
         self._calls[future] = partial(function, *arguments, **options)
         future.add_done_callback(self._calls.pop)  # while the disk hangs, a cancelled write must not keep its bytes
@@ -61,7 +59,7 @@ _THREAD: Final = _FileThread()
 _OPEN: Final[set[BinaryIO]] = set()
 
 
-def _wait_for(function: Callable[[], T]) -> T:
+def _wait_for[T](function: Callable[[], T]) -> T:
     try:
         return CURRENT.get().run_in(_THREAD, function)
     except OSError as error:  # its future keeps it, so its frames would keep the query's files on the full disk

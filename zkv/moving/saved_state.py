@@ -7,7 +7,7 @@ write nothing more (rule 62).
 from collections.abc import Iterator
 from contextlib import contextmanager
 from hashlib import blake2b
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from zkv.client.client import Client
 from zkv.client.future import ResultFuture
@@ -19,7 +19,6 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Put
 from zkv.errors import Conflict, NoSuchTable, NotPossible, Timeout
 
-T = TypeVar("T")
 TABLE: Final = "imports"
 # After this time without a renewal, another import can take over. The writes of the first one then fail (rule 62).
 _LOCK_TTL_S: Final = 10
@@ -100,7 +99,7 @@ class StateRows:
         if self._lock is not None and not (self._lock.remaining_s or self._lock.owned()):
             raise _lost_lock()
 
-    def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> ResultFuture[T]:
+    def ask[T](self, request: Request[T], *, timeout_s: Duration | None = None) -> ResultFuture[T]:
         """Send a request as `Client.ask` does, but raise NotPossible if this import has lost its lock."""
         self.require_lock()
         return self._client.ask(request, timeout_s=timeout_s)

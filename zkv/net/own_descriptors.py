@@ -8,19 +8,18 @@ import _socket
 import os
 import weakref
 from contextlib import suppress
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 
 class _File(Protocol):
     def fileno(self) -> int: ...
 
 
-F = TypeVar("F", bound=_File)
 _FILES: Final["weakref.WeakSet[_File]"] = weakref.WeakSet()
 _PEERS: Final["weakref.WeakKeyDictionary[Any, str]"] = weakref.WeakKeyDictionary()
 
 
-def kept_from_forks(file: F) -> F:
+def kept_from_forks[F: _File](file: F) -> F:
     """Return the file or socket. In each child that is forked later, its descriptor is one of /dev/null."""
     os.set_inheritable(file.fileno(), False)
     _FILES.add(file)

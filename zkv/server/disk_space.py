@@ -6,7 +6,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from zkv import limits
 from zkv.errors import DISK_FULL_ADVICE
@@ -26,10 +26,8 @@ _RETRY_BYTES_MIN: Final = 1024 * 1024  # with less free space, an engine that fo
 _KEPT_LOG_PERCENT: Final = 25  # of the space above the reserve that would be free without the kept log
 _START_RETRY_S: Final = 1.0
 
-T = TypeVar("T")
 
-
-def when_space_allows(path: Path, step: Callable[[], T]) -> T:
+def when_space_allows[T](path: Path, step: Callable[[], T]) -> T:
     """Run one step of a process's start in the data directory `path`, and return its result.
 
     If the disk is full, delete the kept log, then the spare file, and try again. If that is not enough, wait for space.

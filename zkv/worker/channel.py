@@ -5,13 +5,12 @@ A runner first sends an empty list, when it is ready. Then it gets Assignments, 
 
 from collections.abc import Sequence
 from socket import socket
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 
 from zkv.core.apps.queues.endings import Ending
 
-T = TypeVar("T")
 REVOKED: Final = b""  # in place of a claim: the runner must cancel the coroutine that it got with this number
 _LENGTH_BYTES: Final = 8
 _READ_BYTES: Final = 64 * 1024
@@ -38,7 +37,7 @@ def frame(messages: Sequence[Assignment | Report]) -> bytes:
     return len(data).to_bytes(_LENGTH_BYTES) + data
 
 
-class Receiver(Generic[T]):
+class Receiver[T]:
     """Reads the messages from one end of the socket."""
 
     def __init__(self, end: socket, kind: type[list[T]]) -> None:

@@ -7,7 +7,6 @@ import time
 from collections.abc import Awaitable, Callable
 from importlib import import_module
 from types import ModuleType
-from typing import TypeVar
 
 from zkv.client.app import App
 from zkv.client.async_app import AsyncApp
@@ -23,8 +22,6 @@ from zkv.worker.log import OutageLog, set_up_logging
 from zkv.worker.program import Program
 from zkv.worker.queue_program import QueueProgram
 from zkv.worker.settings import Settings
-
-T = TypeVar("T")
 
 
 def load(settings: Settings) -> Program:
@@ -47,7 +44,7 @@ def load(settings: Settings) -> Program:
     return QueueProgram(JobFunction(settings.target, found), settings)
 
 
-def when_available(connect: Callable[[], T]) -> T:
+def when_available[T](connect: Callable[[], T]) -> T:
     """Repeat a call until the cluster answers it, and return its result."""
     outage = OutageLog()
     while True:
@@ -58,7 +55,7 @@ def when_available(connect: Callable[[], T]) -> T:
         time.sleep(OUTAGE_PAUSE_S)
 
 
-async def when_available_async(connect: Callable[[], Awaitable[T]]) -> T:
+async def when_available_async[T](connect: Callable[[], Awaitable[T]]) -> T:
     """`when_available` for asyncio."""
     outage = OutageLog()
     while True:

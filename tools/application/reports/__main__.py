@@ -26,7 +26,7 @@ from decimal import Decimal
 from functools import partial
 from random import Random
 from statistics import median
-from typing import Final, TypeVar
+from typing import Final
 from uuid import UUID
 
 from tools.application.options import names
@@ -34,7 +34,6 @@ from tools.application.reports.data import MEDIUM, REPORTS, Report, invoices_by_
 from tools.application.reports.stores import Postgres, Zkv
 from tools.application.store import Statistics
 
-T = TypeVar("T")
 _STORES: Final[dict[str, type[Zkv | Postgres]]] = {"zkv": Zkv, "postgres": Postgres}
 _FIRST_ROUNDS: Final = 3  # in one tenant; a first report over all tenants runs once
 
@@ -60,7 +59,7 @@ def _options() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def _timed(call: Callable[[Report], T], report: Report, times: list[float]) -> T:
+def _timed[T](call: Callable[[Report], T], report: Report, times: list[float]) -> T:
     began_s = time.perf_counter()
     answer = call(report)
     times.append(1_000 * (time.perf_counter() - began_s))

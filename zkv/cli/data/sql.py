@@ -8,7 +8,7 @@ from contextlib import suppress
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
-from typing import Annotated, BinaryIO, Final, TypeVar
+from typing import Annotated, BinaryIO, Final
 
 import typer
 
@@ -30,8 +30,6 @@ from zkv.errors import InvalidRequest, ZkvError
 from zkv.files.documents import table_lines
 from zkv.files.formats import Format
 from zkv.storage.whole_files import whole_file
-
-T = TypeVar("T")
 
 
 class ReportFormat(StrEnum):
@@ -126,7 +124,7 @@ class _SnapshotReport(ReportRequest):
             what = f"the table {table} of app {self.scope.app} is per_tenant"
             raise InvalidRequest(what, advice="pass --tenant NAME or --all-tenants")
 
-    def run(self, fetch: Callable[[Query], T], files: Sequence[str] = ()) -> T:
+    def run[T](self, fetch: Callable[[Query], T], files: Sequence[str] = ()) -> T:
         """Return what `fetch` makes of the query. DuckDB can write only these files."""
         store, deadline = self.begin()
         try:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterator, Sequence
 from functools import partial, wraps
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Concatenate, Self, cast
 
 from zkv.client.documents.async_metering import run_metered
 from zkv.client.documents.blocking import (
@@ -48,17 +48,13 @@ from zkv.errors import AccessDeniedError, ZkvError
 if TYPE_CHECKING:
     from zkv.client.models.aio import AsyncCollectionOpener, AsyncTypedCollection
 
-F = TypeVar("F", bound=Callable[..., Any])
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-async def run(ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = None) -> T:
+async def run[T](ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = None) -> T:
     """Run the steps of an operation on documents in time slices, so that other tasks run, and return its result."""
     return await run_metered(steps, partial(submit, own_writes(ask) if RUNS.get() else ask, timeout_s=timeout_s))
 
 
-async def _run(scope: Scope[AsyncAsk], steps: Steps[T]) -> T:
+async def _run[T](scope: Scope[AsyncAsk], steps: Steps[T]) -> T:
     try:
         if scope.run_joined is None:
             return await run(scope.ask, steps)
@@ -74,7 +70,7 @@ class _InOrder:
     def __init__(self) -> None:
         self._running = asyncio.Lock()
 
-    async def run(self, ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = None) -> T:
+    async def run[T](self, ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = None) -> T:
         async with self._running:
             return await run(ask, steps, timeout_s)
 
@@ -133,7 +129,7 @@ class AsyncDatabase:
         return AsyncDatabase(_within(self._scope, txn), self.name)
 
     @in_tenants_of_call
-    async def transact(self, change: "Callable[[AsyncDatabase], Awaitable[T]]", *, timeout_s: Duration = 5.0) -> T:
+    async def transact[T](self, change: "Callable[[AsyncDatabase], Awaitable[T]]", *, timeout_s: Duration = 5.0) -> T:
         self._scope.require_no_transaction()
         require_no_generator(change)
 
@@ -144,7 +140,7 @@ class AsyncDatabase:
         return await transact(self._scope.ask, of_kind(attempt, change), timeout_s, self._scope.client_store().hot_rows)
 
 
-def _awaited(
+def _awaited[**P, T](
     source: Callable[Concatenate[CollectionMethods, P], Steps[T]],
 ) -> Callable[Concatenate["AsyncCollection", P], Coroutine[Any, Any, T]]:
     steps_of: Callable[[CollectionMethods], Callable[P, Steps[T]]] = attrgetter(source.__name__)
@@ -155,13 +151,13 @@ def _awaited(
     return like(source, method)
 
 
-def _write(
+def _write[**P, T](
     source: Callable[Concatenate[CollectionMethods, P], Steps[T]],
 ) -> Callable[Concatenate["AsyncCollection", P], Coroutine[Any, Any, T]]:
     return awaited_before_commit("collection", _unawaited)(_awaited(source))
 
 
-def _by_id_first(general: F) -> F:
+def _by_id_first[F: Callable[..., Any]](general: F) -> F:
     """Let `find_one` try `_id_read`. Its general steps continue also for a document that needs time slices."""
 
     @wraps(general)

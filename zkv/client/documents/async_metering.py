@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
 from contextlib import suppress
 from contextvars import copy_context
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from greenlet import getcurrent, greenlet
@@ -27,7 +27,6 @@ from zkv.documents.store.layout.requests import UNTIL_WOKEN, Steps
 from zkv.errors import Unavailable, ZkvError
 from zkv.net import machine
 
-T = TypeVar("T")
 _LOOP_PASSES: Final = 4  # between two slices; a request of another client needs several
 _CHECK_S: Final = 0.05  # between two checks of an operation that waits for a thread
 # This is the time for which a cancelled operation waits for a reply that other callers need. After this wait, the other
@@ -35,7 +34,7 @@ _CHECK_S: Final = 0.05  # between two checks of an operation that waits for a th
 _FINISH_S: Final = 1.0
 
 
-async def run_metered(
+async def run_metered[T](
     steps: Steps[T],
     ask: Callable[[Request[Any]], Awaitable[Any]],
     check: Callable[[], object] = bool,
@@ -164,7 +163,7 @@ class _LoopMeter(Meter):
         if self.error is not None:
             raise self._take_error()
 
-    async def await_for_others(self, answer: Awaitable[T]) -> T:
+    async def await_for_others[T](self, answer: Awaitable[T]) -> T:
         """Await an answer. A cancelled operation still gets it within _FINISH_S, but sends no further request."""
         future = asyncio.ensure_future(answer)
         try:
@@ -201,7 +200,7 @@ class _LoopMeter(Meter):
             return True
         return False
 
-    def run_long(self, function: Callable[[], T]) -> T:
+    def run_long[T](self, function: Callable[[], T]) -> T:
         """Call the function in a thread, pause the operation's greenlet meanwhile, and return the result.
 
         Raises NotBrief instead if the operation must be brief.
@@ -210,7 +209,7 @@ class _LoopMeter(Meter):
             raise NotBrief
         return self._result_of(asyncio.ensure_future(_scheduler().in_thread(function)))
 
-    def run_in(self, executor: Executor, function: Callable[[], T]) -> T:
+    def run_in[T](self, executor: Executor, function: Callable[[], T]) -> T:
         """Call the function in the executor, pause the operation's greenlet meanwhile, and return the result.
 
         Raises NotBrief instead if the operation must be brief.
@@ -219,7 +218,7 @@ class _LoopMeter(Meter):
             raise NotBrief
         return self._result_of(asyncio.get_running_loop().run_in_executor(executor, function))
 
-    def _result_of(self, call: "asyncio.Future[T]") -> T:
+    def _result_of[T](self, call: "asyncio.Future[T]") -> T:
         self._long = call
         try:
             self.pause()
@@ -258,7 +257,7 @@ class _SliceScheduler:
         self._is_for_shortest = False
         self._thread_call: asyncio.Future[Any] | None = None
 
-    async def in_thread(self, function: Callable[[], T]) -> T:
+    async def in_thread[T](self, function: Callable[[], T]) -> T:
         """Call the function in a thread, after the previous call has ended, even if its caller was cancelled.
 
         Only one such thread runs at a time, because each competes with the event loop for the GIL.

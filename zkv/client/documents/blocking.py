@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial, wraps
 from operator import attrgetter
 from queue import Empty, SimpleQueue
-from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, NamedTuple, ParamSpec, TypeVar, cast, get_args
+from typing import TYPE_CHECKING, Any, Concatenate, Final, NamedTuple, cast, get_args
 
 from bson import ObjectId
 
@@ -63,10 +63,6 @@ if TYPE_CHECKING:
     from zkv.client.models.blocking import CollectionOpener, TypedCollection
     from zkv.client.transactions.aio import AsyncTransaction
 
-A = TypeVar("A", bound=Callable[..., Any])  # the `ask` of a client
-F = TypeVar("F", bound=Callable[..., Any])
-P = ParamSpec("P")
-T = TypeVar("T")
 # The methods of databases and collections that a caller may use beside a transaction. A pipeline checks its last stage.
 _NO_PLAIN_WRITES: Final = frozenset(
     {"find", "find_one", "count_documents", "distinct", "aggregate", "index_information", "list_collection_names"}
@@ -92,7 +88,7 @@ def application_store() -> DocumentStore:
     return store
 
 
-class Scope(NamedTuple, Generic[A]):
+class Scope[A: Callable[..., Any]](NamedTuple):
     """The context in which document operations run: a client, or one attempt of a transaction.
 
     `ask` submits requests, and `client_store` returns the client's document store. In a transaction, `buffer` is that
@@ -219,7 +215,7 @@ class _ThreadMeter(Meter):
         return signals
 
 
-def run(ask: Ask, steps: Steps[T], timeout_s: Duration | None = None) -> T:
+def run[T](ask: Ask, steps: Steps[T], timeout_s: Duration | None = None) -> T:
     """Run the steps of an operation on documents in this thread, and return its result.
 
     If the operation exceeds a limit of Python, such as the depth of recursion, this raises DocumentError.
@@ -233,7 +229,7 @@ def run(ask: Ask, steps: Steps[T], timeout_s: Duration | None = None) -> T:
         CURRENT.reset(token)
 
 
-def strict(method: F) -> F:
+def strict[F: Callable[..., Any]](method: F) -> F:
     """Decorate a method so that it raises UnsupportedArgument for each argument of pymongo that zkv lacks.
 
     A method that writes also refuses a plain write in the function of a transaction.
@@ -254,17 +250,17 @@ def strict(method: F) -> F:
     return cast(F, checked_async if inspect.iscoroutinefunction(method) else checked)
 
 
-def like(source: Callable[..., Any], method: F) -> F:
+def like[F: Callable[..., Any]](source: Callable[..., Any], method: F) -> F:
     """Give `method`, which runs `source` of CollectionMethods, the name, docstring and signature of `source`."""
     return strict(defined_by(source, method, get_args(inspect.signature(source).return_annotation)[-1]))
 
 
-class TakesMigrations(Generic[A]):
+class TakesMigrations[A: Callable[..., Any]]:
     """The base of all collections, typed or not."""
 
     _scope: Scope[A]
 
-    def migration(self, filter: Spec) -> Callable[[F], F]:
+    def migration[F: Callable[..., Any]](self, filter: Spec) -> Callable[[F], F]:
         """Return a decorator for a function that `App.migrate` calls with each document that matches `filter`.
 
         The function changes the dict so that it no longer matches. Both have the stored names, and Python values.
@@ -282,7 +278,7 @@ class TakesMigrations(Generic[A]):
         return decorate
 
 
-class CollectionAttributes(TakesMigrations[A]):
+class CollectionAttributes[A: Callable[..., Any]](TakesMigrations[A]):
     """The base of Collection and AsyncCollection, with the attributes that need no request.
 
     `methods_in` makes its methods for a scope, if they are not the usual ones.
@@ -375,7 +371,7 @@ class Database:
         """
         return Database(_within(self._scope, txn), self.name)
 
-    def transact(self, change: "Callable[[Database], T]", *, timeout_s: Duration = 5.0) -> T:
+    def transact[T](self, change: "Callable[[Database], T]", *, timeout_s: Duration = 5.0) -> T:
         """Call `change(database)` in a transaction and commit; repeat both if another write interferes.
 
         All operations on the database that `change` gets take effect together, or none does. `change` may be called
@@ -399,7 +395,7 @@ def _within(scope: Scope[Ask], txn: Transaction) -> Scope[Ask]:
     return scope.within(txn)
 
 
-def _run(scope: Scope[Ask], steps: Steps[T]) -> T:
+def _run[T](scope: Scope[Ask], steps: Steps[T]) -> T:
     try:
         result: T = run(scope.ask, steps) if scope.run_joined is None else scope.run_joined(steps)
     except AccessDeniedError:
@@ -408,7 +404,7 @@ def _run(scope: Scope[Ask], steps: Steps[T]) -> T:
     return result
 
 
-def _blocking(
+def _blocking[**P, T](
     source: Callable[Concatenate[CollectionMethods, P], Steps[T]],
 ) -> Callable[Concatenate["Collection", P], T]:
     steps_of: Callable[[CollectionMethods], Callable[P, Steps[T]]] = attrgetter(source.__name__)
@@ -419,7 +415,7 @@ def _blocking(
     return like(source, method)
 
 
-def _by_id_first(general: F) -> F:
+def _by_id_first[F: Callable[..., Any]](general: F) -> F:
     """Let `find_one` try `_id_read`. Its general steps continue after anything but a whole answer."""
 
     @wraps(general)

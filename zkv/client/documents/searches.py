@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable, Generator, Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self
 
 from zkv.client.shared_methods import twin_of
 from zkv.core.client.steps import Steps
@@ -24,7 +24,6 @@ from zkv.documents.store.reading.cursors import Cursor
 from zkv.documents.store.reading.paging import Page
 from zkv.documents.text.search import BY_SCORE, search_filter
 
-T = TypeVar("T")
 # Takes a caller's filter and sort. Returns the methods that run the query, and the two with stored names and values.
 Prepare = Callable[[Spec, SortSpec], Steps[tuple[CollectionMethods, Spec, SortSpec]]]
 _SCORE: Final = "zkv: the score of a search"  # the field that has the score until `Search.result` removes it
@@ -92,7 +91,7 @@ def of_dicts(methods: CollectionMethods, types: PythonTypes, filter: Spec, proje
     return Search(prepare, filter, lambda document: document, projection, types)
 
 
-def _naming_the_cure(steps: Steps[T]) -> Steps[T]:
+def _naming_the_cure[T](steps: Steps[T]) -> Steps[T]:
     """Run the steps. The error for a missing index has MongoDB's text, which is about `$text` and has no advice."""
     try:
         return (yield from steps)
@@ -117,7 +116,7 @@ class _SearchCursor(QueryBuilder):
         return self._run_steps, replace(self._search, has_scores=True), self._query._options
 
 
-class SearchResults(_SearchCursor, Generic[T]):
+class SearchResults[T](_SearchCursor):
     """The cursor of `search`. The best come first, unless `sort` sets another order before the first result is read."""
 
     def page(self, size: int, *, after: str | None = None) -> Page[T]:
@@ -161,7 +160,7 @@ class SearchResults(_SearchCursor, Generic[T]):
 
 
 @twin_of(SearchResults)
-class AsyncSearchResults(_SearchCursor, Generic[T]):
+class AsyncSearchResults[T](_SearchCursor):
     """SearchResults for asyncio. `await cursor` begins the search, and returns the cursor."""
 
     async def page(self, size: int, *, after: str | None = None) -> Page[T]:

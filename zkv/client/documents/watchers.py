@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from zkv.client import guards, runners
 from zkv.client.shared_methods import twin_of
@@ -17,7 +17,6 @@ from zkv.net import machine
 if TYPE_CHECKING:  # the synchronous client does not load it
     pass
 
-T = TypeVar("T")
 _WAIT_S: Final = 30.0  # of one read; the token of an idle watcher advances after it
 
 
@@ -38,7 +37,7 @@ def _check_caller(*, is_in_transaction: bool = False) -> None:
         computation.rely_on(None)  # no row shows when a token is outdated, so the result is not stored
 
 
-class _Watcher(Generic[T]):
+class _Watcher[T]:
     def __init__(self, watch: CollectionWatch[T], timeout_s: float) -> None:
         self._watch = watch
         self._timeout_s = timeout_s
@@ -65,7 +64,7 @@ class _Watcher(Generic[T]):
         return self._watch.take()
 
 
-class Watcher(_Watcher[T]):
+class Watcher[T](_Watcher[T]):
     """Iterates over the changes of a collection, and waits for the next one. It keeps the tenant of its `watch`.
 
     After a time-out, an interrupt or an error, the next iteration continues at `token`.
@@ -96,7 +95,7 @@ class Watcher(_Watcher[T]):
 
 
 @twin_of(Watcher)
-class AsyncWatcher(_Watcher[T]):
+class AsyncWatcher[T](_Watcher[T]):
     """A Watcher for asyncio. A cancellation loses no change: the read goes on for the next iteration."""
 
     def __init__(

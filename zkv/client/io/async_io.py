@@ -14,7 +14,7 @@ of one step meet in the inbox, and skip the router if nothing else has happened 
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkv.client import guards
 from zkv.client.io.held_calls import HeldCalls
@@ -27,7 +27,6 @@ from zkv.core.client.shortcut import CALL_TYPES
 from zkv.errors import Forked, ZkvError
 from zkv.net.clock import now_ms
 
-T = TypeVar("T")
 _TIMER_S_MAX: Final = 3_600.0
 _HITS_PER_YIELD: Final = 64
 Done = Callable[[object], None]  # gets the result or the ZkvError
@@ -92,7 +91,7 @@ class AsyncIo:
         self._hits += 1
         return not self._hits % _HITS_PER_YIELD
 
-    def ask(self, request: Request[T], deadline_ms: int, now: int) -> "asyncio.Future[T]":
+    def ask[T](self, request: Request[T], deadline_ms: int, now: int) -> "asyncio.Future[T]":
         """Submit a request and return its future. Raises InvalidRequest as `check_caller` does."""
         self.check_caller()
         future: asyncio.Future[T] = asyncio.Future(loop=self._loop)  # faster than `create_future`

@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 from collections import deque
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from zkv.client import guards
 from zkv.client.future import ResultFuture, WakeupChain
@@ -23,7 +23,6 @@ from zkv.core.client.steps import Awaited, Together
 from zkv.errors import StartError, Unavailable
 from zkv.net import clock
 
-T = TypeVar("T")
 Submitted = tuple[Request[object], ResultFuture[object], int, int]  # ..., deadline_ms, submitted_ms
 _CHAIN_MS: Final = 2  # if the wakeup chain is not empty after this time, this thread continues it
 _CLOSE_S: Final = 5.0  # the thread can be blocked by a `__del__` method of the program
@@ -69,7 +68,7 @@ class IoThread:
             self._close()
             raise StartError(f"cannot start the client's thread: {error}") from error
 
-    def ask(self, request: Request[T], deadline_ms: int, now_ms: int) -> ResultFuture[T]:
+    def ask[T](self, request: Request[T], deadline_ms: int, now_ms: int) -> ResultFuture[T]:
         """Submit a request and return its future. Raises InvalidRequest after `stop`, and Forked in a child.
 
         If its token is an Awaited, this thread first tries to run it in a lane.

@@ -4,7 +4,7 @@ import inspect
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import cache, lru_cache, update_wrapper, wraps
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, Self, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Protocol, Self, TypeAlias, cast
 
 from zkv.client.locks.blocking import lock_owner
 from zkv.client.memoize.enclosing import ENCLOSING, computing, may_claim, report_failure, report_result
@@ -37,11 +37,8 @@ from zkv.net.machine import now_ms
 if TYPE_CHECKING:
     import asyncio
 
-P = ParamSpec("P")
-R = TypeVar("R")
 _Args: TypeAlias = tuple[object, ...]
 _Kwargs: TypeAlias = dict[str, object]
-F = TypeVar("F", bound=Callable[..., Awaitable[None]])
 
 
 class _Client(Protocol):
@@ -53,7 +50,7 @@ class _Client(Protocol):
     def delete(self, *args: Any, **options: Any) -> Any: ...
 
 
-class MemoizedTransaction(Generic[P]):
+class MemoizedTransaction[**P]:
     """A memoized function in a transaction of either client. `Memoized.within` returns it."""
 
     def __init__(self, txn: TransactionWrites, table: str, keys: CallKeys, groups: GroupKeys | None = None) -> None:
@@ -93,7 +90,7 @@ class MemoizedTransaction(Generic[P]):
             self._txn.delete(key, table=self._table)
 
 
-class _Function(Generic[P, R]):
+class _Function[**P, R]:
     """The base of Memoized and AsyncMemoized, with all that sends no request."""
 
     _tenant: Tenant | None = None  # in which the function runs; a shared result must not depend on its caller's
@@ -184,7 +181,7 @@ class _Function(Generic[P, R]):
         return self._keys.beside(own[0], self._label(form)), *own
 
 
-class Memoized(_Function[P, R]):
+class Memoized[**P, R](_Function[P, R]):
     """A function whose results all clients of the cluster share. `App.memoize` and `Table.memoize` make it."""
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -253,7 +250,7 @@ class Memoized(_Function[P, R]):
         return hit
 
 
-def refused_at_call(method: F) -> F:
+def refused_at_call[F: Callable[..., Awaitable[None]]](method: F) -> F:
     """Decorates an async invalidation: in the function of a transaction, the call itself raises InvalidRequest.
 
     `within(txn).invalidate` takes no `await`. So if a caller forgets `within`, the coroutine would never run.
@@ -269,7 +266,7 @@ def refused_at_call(method: F) -> F:
 
 
 @twin_of(Memoized)
-class AsyncMemoized(_Function[P, R]):
+class AsyncMemoized[**P, R](_Function[P, R]):
     """`Memoized` for asyncio. If the computing caller is cancelled, a waiting one takes over."""
 
     async def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -347,7 +344,7 @@ class _AsyncClaim(AsyncRenewed):
             self._begin_renewal()
 
 
-def needs_options(memoize: Callable[P, R]) -> Callable[P, R]:
+def needs_options[**P, R](memoize: Callable[P, R]) -> Callable[P, R]:
     """Let a method `memoize` raise InvalidRequest if it is used without parentheses, or without `ttl_s=`."""
 
     @wraps(memoize)

@@ -6,7 +6,7 @@ Each use takes the current tenant at once, also if it is awaited later.
 import inspect
 from collections.abc import Callable, Coroutine
 from functools import partial, wraps
-from typing import Any, Generic, ParamSpec, Protocol, TypeVar
+from typing import Any, Protocol
 
 from zkv.client.memoize.enclosing import ENCLOSING, report_failure
 from zkv.client.memoize.memoized import (
@@ -32,9 +32,6 @@ from zkv.core.formats import apps, tenants
 from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.errors import InvalidRequest
 
-P = ParamSpec("P")
-R = TypeVar("R")
-
 
 class _AppClient(_Client, Protocol):
     """The connection of either form of an app."""
@@ -43,7 +40,7 @@ class _AppClient(_Client, Protocol):
     def known_tenants(self) -> KnownTenants: ...
 
 
-class _Attempt(_Function[P, R]):
+class _Attempt[**P, R](_Function[P, R]):
     """A memoized function for one call in the tenant that was `found`. Its `_read` raises Outdated."""
 
     def __init__(self, function: _Function[P, R], results: TenantResults, found: Found) -> None:
@@ -77,17 +74,17 @@ class _Attempt(_Function[P, R]):
         return entry
 
 
-class _BlockingAttempt(_Attempt[P, R], Memoized[P, R]):
+class _BlockingAttempt[**P, R](_Attempt[P, R], Memoized[P, R]):
     def _read(self, own: Keys, groups: Keys) -> Any:
         return self._confirmed(own + groups, self._read_with_tenant(own + groups))
 
 
-class _AsyncAttempt(_Attempt[P, R], AsyncMemoized[P, R]):
+class _AsyncAttempt[**P, R](_Attempt[P, R], AsyncMemoized[P, R]):
     async def _read(self, own: Keys, groups: Keys) -> Any:
         return self._confirmed(own + groups, await self._read_with_tenant(own + groups))
 
 
-class _InTransaction(MemoizedTransaction[P], Generic[P]):
+class _InTransaction[**P](MemoizedTransaction[P]):
     _results: TenantResults
 
     def _delete(self, *keys: bytes) -> None:
@@ -100,7 +97,7 @@ class _InTransaction(MemoizedTransaction[P], Generic[P]):
         return self._results.sweep_before_commit(self._txn._buffer, self._groups.groupings)
 
 
-class _PerTenant(_Function[P, R]):
+class _PerTenant[**P, R](_Function[P, R]):
     """The base of both kinds of function."""
 
     _client: _AppClient
@@ -166,7 +163,7 @@ def _awaited(public: Callable[..., Any], steps: Callable[..., Steps[None]]) -> A
     return refused_at_call(method)
 
 
-class PerTenantMemoized(_PerTenant[P, R], Memoized[P, R]):
+class PerTenantMemoized[**P, R](_PerTenant[P, R], Memoized[P, R]):
     """A Memoized whose results are those of the current tenant."""
 
     invalidate = _blocking(Memoized.invalidate, _PerTenant._invalidate)
@@ -186,7 +183,7 @@ class PerTenantMemoized(_PerTenant[P, R], Memoized[P, R]):
                 raise
 
 
-class AsyncPerTenantMemoized(_PerTenant[P, R], AsyncMemoized[P, R]):
+class AsyncPerTenantMemoized[**P, R](_PerTenant[P, R], AsyncMemoized[P, R]):
     """An AsyncMemoized whose results are those of the current tenant."""
 
     invalidate = _awaited(AsyncMemoized.invalidate, _PerTenant._invalidate)

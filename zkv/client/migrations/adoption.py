@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from hashlib import blake2b
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from bson import Binary, Int64, ObjectId
 from bson.binary import UUID_SUBTYPE
@@ -37,7 +37,6 @@ from zkv.documents.store.layout.keys import MARKERS
 from zkv.documents.values.collated import sort_key
 from zkv.errors import Effect, InvalidRequest, NotPossible, ZkvError
 
-T = TypeVar("T")
 BUFFER_BYTES = 32 * 1024 * 1024  # of documents that wait for further ones of their tenant
 _PAGE_DOCUMENTS: Final = 500
 _THREADS: Final = 8
@@ -106,10 +105,10 @@ class _Adoption:
         self._ask, self._threads = client.ask, threads
         self._tenants: dict[str, Tenant] = {}
 
-    def run(self, steps: Steps[T]) -> T:
+    def run[T](self, steps: Steps[T]) -> T:
         return run(self._ask, steps)
 
-    def each(self, work: Callable[[str], T], names: Iterable[str]) -> list[T]:
+    def each[T](self, work: Callable[[str], T], names: Iterable[str]) -> list[T]:
         return list(self._threads.map(work, names))
 
     def pages(

@@ -6,7 +6,7 @@ attempt has no effect, and the collection is migrated as a shared one is. So a r
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkv.client.migrations.collections import CollectionRun
 from zkv.client.migrations.declarations import DeclaredCollection
@@ -28,7 +28,6 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.reading.intercepted_requests import with_answers
 from zkv.errors import Conflict, NoSuchTable, NoSuchTenant, ZkvError
 
-T = TypeVar("T")
 TENANTS_AT_ONCE = 32  # with more, a writer is more likely to interfere
 _MEMORY_BYTES_MAX: Final = 4 * 1024 * 1024  # of one transaction
 
@@ -206,7 +205,7 @@ def _drop_results(tenant: Tenant) -> Steps[ZkvError | None]:
     return None
 
 
-def inside(app: str, tenant: Tenant | None, steps: Steps[T]) -> Steps[T]:
+def inside[T](app: str, tenant: Tenant | None, steps: Steps[T]) -> Steps[T]:
     """Run the steps, and so the program's functions that they call, in this tenant or in none."""
     block = Resumed(app, tenant)
 
@@ -220,7 +219,7 @@ def inside(app: str, tenant: Tenant | None, steps: Steps[T]) -> Steps[T]:
         block.end()
 
 
-def _without_pauses(steps: Steps[T]) -> Steps[T]:
+def _without_pauses[T](steps: Steps[T]) -> Steps[T]:
     """Raise Conflict in the steps where they would wait, because all other tenants would wait too."""
 
     def answer_to(request: Request[Any]) -> Steps[Any]:

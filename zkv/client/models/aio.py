@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Sequence
 from functools import partial
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, overload
+from typing import Any, Concatenate, Self, overload
 
 from zkv.client.arguments import refusing_as_stored
 from zkv.client.documents.aio import AsyncCollection, AsyncDocumentCursor, _by_id_first, _run, _within
@@ -25,12 +25,8 @@ from zkv.documents.methods import CollationSpec, CursorReader, QueryBuilder, Sor
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.reading.paging import Page
 
-M = TypeVar("M")
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def _awaited(
+def _awaited[M, **P, T](
     source: Callable[Concatenate[ModelMethods[M], P], Steps[T]],
 ) -> Callable[Concatenate["AsyncTypedCollection[M]", P], Coroutine[Any, Any, T]]:
     async def method(self: "AsyncTypedCollection[M]", /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -44,14 +40,14 @@ def _unawaited(collection: "AsyncTypedCollection[Any]", *_: object) -> list[str]
     return None if buffer is None else buffer.unawaited
 
 
-def _write(
+def _write[M, **P, T](
     source: Callable[Concatenate[ModelMethods[M], P], Steps[T]],
 ) -> Callable[Concatenate["AsyncTypedCollection[M]", P], Coroutine[Any, Any, T]]:
     return awaited_before_commit("collection", _unawaited)(_awaited(source))
 
 
 @twin_of(TypedCollection)
-class AsyncTypedCollection(TypedAttributes[AsyncAsk, M]):
+class AsyncTypedCollection[M](TypedAttributes[AsyncAsk, M]):
     """A TypedCollection for asyncio."""
 
     insert_one = _write(ModelMethods[M].insert_one)
@@ -84,7 +80,7 @@ class AsyncTypedCollection(TypedAttributes[AsyncAsk, M]):
         self, pipeline: Sequence[Spec], *, into: None = None, collation: CollationSpec = None
     ) -> "AsyncPipelineResults[dict[str, Any]]": ...
     @overload
-    def aggregate(
+    def aggregate[T](
         self, pipeline: Sequence[Spec], *, into: type[T], collation: CollationSpec = None
     ) -> "AsyncPipelineResults[T]": ...
     @strict
@@ -122,7 +118,7 @@ class AsyncTypedCollection(TypedAttributes[AsyncAsk, M]):
 
 
 @twin_of(FoundModels)
-class AsyncFoundModels(QueryBuilder, Generic[M]):
+class AsyncFoundModels[M](QueryBuilder):
     """FoundModels for asyncio."""
 
     def __init__(self, scope: Scope[AsyncAsk], declared: Declaration[M], filter: Spec | None, **options: Any) -> None:
@@ -156,7 +152,7 @@ class AsyncFoundModels(QueryBuilder, Generic[M]):
 
 
 @twin_of(PipelineResults)
-class AsyncPipelineResults(Generic[T]):
+class AsyncPipelineResults[T]:
     """PipelineResults for asyncio. The pipeline begins when the cursor is awaited or iterated."""
 
     def __init__(self, documents: AsyncDocumentCursor, convert: Callable[[dict[str, Any]], T]) -> None:
@@ -192,11 +188,11 @@ class AsyncCollectionOpener(AsyncCollection):
         self, name: str, model: None = None, *, indexes: Indexes = (), times: Times = "exact", tag: str | None = None
     ) -> AsyncCollection: ...
     @overload
-    def __call__(
+    def __call__[M](
         self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact", tag: str | None = None
     ) -> AsyncTypedCollection[M]: ...
     @refusing_as_stored
-    def __call__(
+    def __call__[M](
         self,
         name: str,
         model: type[M] | None = None,

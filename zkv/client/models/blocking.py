@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, overload
 
 from zkv.client.arguments import refusing_as_stored
 from zkv.client.documents.blocking import Collection, DocumentCursor, Scope, _by_id_first, _run, _within, like, strict
@@ -21,12 +21,8 @@ from zkv.documents.methods import CollationSpec, CursorReader, QueryBuilder, Sor
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.reading.paging import Page
 
-M = TypeVar("M")
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def _blocking(
+def _blocking[M, **P, T](
     source: Callable[Concatenate[ModelMethods[M], P], Steps[T]],
 ) -> Callable[Concatenate["TypedCollection[M]", P], T]:
     def method(self: "TypedCollection[M]", /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -35,7 +31,7 @@ def _blocking(
     return like(source, method)
 
 
-class TypedCollection(TypedAttributes[Ask, M]):
+class TypedCollection[M](TypedAttributes[Ask, M]):
     """A collection that takes and returns models. See docs/guides/models.md.
 
     Filters, updates and sort orders have the names and values of the model. What does not fit it raises CodecError.
@@ -72,7 +68,7 @@ class TypedCollection(TypedAttributes[Ask, M]):
         self, pipeline: Sequence[Spec], *, into: None = None, collation: CollationSpec = None
     ) -> "PipelineResults[dict[str, Any]]": ...
     @overload
-    def aggregate(
+    def aggregate[T](
         self, pipeline: Sequence[Spec], *, into: type[T], collation: CollationSpec = None
     ) -> "PipelineResults[T]": ...
     @strict
@@ -116,7 +112,7 @@ class TypedCollection(TypedAttributes[Ask, M]):
         return SearchResults(partial(_run, self._scope.in_this_process()), search, {"skip": skip, "limit": limit})
 
 
-class FoundModels(QueryBuilder, Generic[M]):
+class FoundModels[M](QueryBuilder):
     """The cursor of a typed collection. Its options, such as `sort`, can be set until the first model is read."""
 
     def __init__(self, scope: Scope[Ask], declared: Declaration[M], filter: Spec | None, **options: Any) -> None:
@@ -151,7 +147,7 @@ class FoundModels(QueryBuilder, Generic[M]):
         return self._mapping.read(next(self._documents))
 
 
-class PipelineResults(Generic[T]):
+class PipelineResults[T]:
     """The cursor of a typed collection's `aggregate`."""
 
     def __init__(self, documents: DocumentCursor, convert: Callable[[dict[str, Any]], T]) -> None:
@@ -184,11 +180,11 @@ class CollectionOpener(Collection):
         self, name: str, model: None = None, *, indexes: Indexes = (), times: Times = "exact", tag: str | None = None
     ) -> Collection: ...
     @overload
-    def __call__(
+    def __call__[M](
         self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact", tag: str | None = None
     ) -> TypedCollection[M]: ...
     @refusing_as_stored
-    def __call__(
+    def __call__[M](
         self,
         name: str,
         model: type[M] | None = None,

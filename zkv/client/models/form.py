@@ -10,7 +10,7 @@ from contextlib import suppress
 from copy import copy
 from datetime import date, datetime
 from functools import cached_property, lru_cache, partial, wraps
-from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 
 from bson import Binary, Decimal128, Int64, ObjectId
 
@@ -47,15 +47,13 @@ from zkv.documents.updates.update import Targets, Update
 from zkv.documents.values.order import NUMBER
 from zkv.errors import CodecError
 
-M = TypeVar("M")
-T = TypeVar("T")
 _Spec = Mapping[str, Any]
 _log: Final = logging.getLogger("zkv.models")
 _CACHED: Final = 256  # sets of paths; the keys of a dict can make any number of them
 _NOT_PATHS: Final = LOGICAL | {"$expr", "$text", "$comment"}
 
 
-def _of_model(compute: "Callable[[ModelForm[Any]], T]") -> "cached_property[T]":
+def _of_model[T](compute: "Callable[[ModelForm[Any]], T]") -> "cached_property[T]":
     """A cached property that depends only on the model. The copies of `ModelForm.for_tenant` share its value."""
 
     @wraps(compute)
@@ -65,7 +63,7 @@ def _of_model(compute: "Callable[[ModelForm[Any]], T]") -> "cached_property[T]":
     return cached_property(shared)
 
 
-class ModelForm(Generic[M]):
+class ModelForm[M]:
     """The `Form` of a model. It replaces no document that has one of the `foreign_names`."""
 
     def __init__(self, mapping: ModelMapping[M], foreign_names: Callable[[], set[str]] = set) -> None:

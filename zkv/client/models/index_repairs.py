@@ -1,7 +1,7 @@
 """Lets updates correct the documents that keep a declared index from being built."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import Code, DocumentError
@@ -9,8 +9,6 @@ from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.indexes.entries import entries_of, key_value
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Index, Namespace
-
-T = TypeVar("T")
 
 
 class Repair:
@@ -40,7 +38,7 @@ class Repair:
         if before is None or self._wanted:
             raise DocumentError(self._refusal, Code.CannotCreateIndex)
 
-    def run(self, write: Callable[[], Steps[T]]) -> Steps[T]:
+    def run[T](self, write: Callable[[], Steps[T]]) -> Steps[T]:
         """Run the write. If `check` has refused values that prove to be unused, run it once more."""
         try:
             return (yield from write())

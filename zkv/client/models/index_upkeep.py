@@ -4,7 +4,7 @@ import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cached_property, partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkv.client.documents.blocking import Scope
 from zkv.client.models.form import ModelForm
@@ -27,7 +27,6 @@ from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.reading.unchecked_requests import without_checks
 from zkv.errors import AccessDeniedError, CodecError, OutOfDiskSpace, QuotaExceeded, ZkvError
 
-T = TypeVar("T")
 log = logging.getLogger("zkv.models")
 _LACKS_INDEX: Final = "a declared index was dropped during the write"
 _READ_DOCUMENTS_MAX: Final = 200  # in a larger collection, a read builds only the indexes that it may need
@@ -116,7 +115,7 @@ class IndexUpkeep:
         else:
             raise DocumentError(_LACKS_INDEX, Code.IndexNotFound)
 
-    def write(self, write: Callable[[DocumentStore], Steps[T]], inserted: int = 0) -> Steps[T]:
+    def write[T](self, write: Callable[[DocumentStore], Steps[T]], inserted: int = 0) -> Steps[T]:
         """Run a write that calls `check` for each document. `inserted` is the number of documents of an insert."""
         cached = self._client_store.cached(self._namespace)
         is_prepared = cached is self._indexes.prepared or (self._indexes.is_empty and (cached or not inserted))
@@ -264,7 +263,7 @@ class IndexUpkeep:
         is_idle = all(one.is_ready for one in collection.indexes)
         return is_idle and (yield from self._client_store.with_expired.count(self._namespace)) < _READ_DOCUMENTS_MAX
 
-    def _prepare_and_write(self, write: Callable[[DocumentStore], Steps[T]], inserted: int) -> Steps[T]:
+    def _prepare_and_write[T](self, write: Callable[[DocumentStore], Steps[T]], inserted: int) -> Steps[T]:
         collection = self._client_store.cached(self._namespace)
         with _before_write():
             is_known = collection is not None and not self._has_work(collection)
@@ -314,7 +313,7 @@ class IndexUpkeep:
         yield from self._warn(collection, with_ttl=with_ttl)
         return collection
 
-    def _outside(self, steps: Steps[T]) -> Steps[T]:
+    def _outside[T](self, steps: Steps[T]) -> Steps[T]:
         return without_checks(steps) if self._is_in_transaction else steps
 
     def _warn(self, collection: Collection, *, with_ttl: bool = True) -> Steps[None]:

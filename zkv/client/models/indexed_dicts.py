@@ -1,7 +1,7 @@
 """The methods of a tenant's collection of dicts that declares indexes."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.client.documents.blocking import Scope
 from zkv.client.models.index_upkeep import IndexUpkeep
@@ -14,10 +14,8 @@ from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 
-T = TypeVar("T")
 
-
-def _write(method: Callable[..., Steps[T]]) -> Callable[..., Steps[T]]:
+def _write[T](method: Callable[..., Steps[T]]) -> Callable[..., Steps[T]]:
     def write(self: "IndexedMethods", /, *args: Any, **options: Any) -> Steps[T]:
         def write_to(store: DocumentStore) -> "Steps[T]":
             return method(self._checked(store), *args, **options)
@@ -27,7 +25,7 @@ def _write(method: Callable[..., Steps[T]]) -> Callable[..., Steps[T]]:
     return write
 
 
-def _read(method: Callable[..., Steps[T]]) -> Callable[..., Steps[T]]:
+def _read[T](method: Callable[..., Steps[T]]) -> Callable[..., Steps[T]]:
     def read(self: "IndexedMethods", /, *args: Any, **options: Any) -> Steps[T]:
         yield from self._upkeep.before_read(options.get("hint") is not None)
         return (yield from method(self, *args, **options))

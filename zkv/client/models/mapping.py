@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cached_property
-from typing import Any, Final, Generic, Literal, TypeVar, get_args
+from typing import Any, Final, Literal, get_args
 from uuid import UUID, uuid4
 
 from bson import Binary, ObjectId, Regex
@@ -24,8 +24,6 @@ from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.values.order import sort_key
 from zkv.errors import CodecError, Effect, InvalidRequest, ZkvError
 
-M = TypeVar("M")
-T = TypeVar("T")
 _NEW_IDS: Final[dict[type, Callable[[], Any]]] = {
     ObjectId: ObjectId,
     object: ObjectId,
@@ -35,7 +33,7 @@ _NEW_IDS: Final[dict[type, Callable[[], Any]]] = {
 _MISSING: Final = object()
 
 
-class ModelMapping(Generic[M]):
+class ModelMapping[M]:
     """The documents of one model.
 
     - `collection` is the full name of their collection, for errors.
@@ -140,7 +138,7 @@ class ModelMapping(Generic[M]):
         with self.refusing("the filter is invalid"):
             return _MISSING if self.id is None or "." in self.id.stored else self.id.name
 
-    def attempt(self, what: str, convert: Callable[..., T], *arguments: Any) -> T:
+    def attempt[T](self, what: str, convert: Callable[..., T], *arguments: Any) -> T:
         """Call `convert` as within `refusing`, which takes longer."""
         try:
             return convert(*arguments)

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from copy import copy
 from functools import lru_cache, partial
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from bson.binary import STANDARD
 from bson.codec_options import CodecOptions, DatetimeConversion
@@ -50,15 +50,12 @@ from zkv.documents.store.reading.paging import Page
 from zkv.documents.store.reading.unchecked_requests import without_checks
 from zkv.errors import InvalidRequest, ZkvError
 
-A = TypeVar("A", bound=Callable[..., Any])  # the `ask` of a client
-M = TypeVar("M")
-T = TypeVar("T")
 TENANTS_KEPT: Final = 2_048  # for so many, a handle remembers what it has checked in their collections
 # The store gets the arguments as if a driver had sent them.
 _AS_SENT: Final = PythonTypes(CodecOptions(datetime_conversion=DatetimeConversion.DATETIME_AUTO))
 
 
-class Declaration(Generic[M]):
+class Declaration[M]:
     """What a program has declared about a collection. Its handles in all transactions share it."""
 
     def __init__(
@@ -116,7 +113,7 @@ def require_no_options(indexes: Indexes, times: Times, tag: str | None) -> None:
         raise InvalidRequest("indexes and times need a model", advice="give one, or use create_index and codec_options")
 
 
-class TypedAttributes(TakesMigrations[A], Generic[A, M]):
+class TypedAttributes[A: Callable[..., Any], M](TakesMigrations[A]):
     """The base of TypedCollection and AsyncTypedCollection, with the attributes that need no request."""
 
     def __init__(self, scope: Scope[A], declared: Declaration[M]) -> None:
@@ -155,7 +152,7 @@ class TypedAttributes(TakesMigrations[A], Generic[A, M]):
         return self._declared.mapping.read(decode(content))
 
 
-class ModelMethods(Generic[M]):
+class ModelMethods[M]:
     """The methods of one typed collection. The clients take the signatures and docstrings from here."""
 
     def __init__(self, scope: Scope[Any], declared: Declaration[M]) -> None:
@@ -399,13 +396,13 @@ class ModelMethods(Generic[M]):
         yield from self._after_postponed(form, steps) if form.postponed else steps
         return CollectionMethods(self._store.in_form(form), self._namespace, _AS_SENT)
 
-    def _write(self, write: Callable[[CollectionMethods], Steps[T]], *, inserted: int = 0) -> Steps[T]:
+    def _write[T](self, write: Callable[[CollectionMethods], Steps[T]], *, inserted: int = 0) -> Steps[T]:
         """Run a write of documents. `inserted` is the number of those of an insert, which are valid models."""
         if self._scope.buffer is not None and self._admission.records.other_names:
             yield from self._settle_outside()
         return (yield from self._upkeep.write(partial(self._write_to, write, inserted > 0), inserted))
 
-    def _write_to(
+    def _write_to[T](
         self, write: Callable[[CollectionMethods], Steps[T]], is_insert: bool, target: DocumentStore
     ) -> Steps[T]:
         def check(collection: Collection, before: Document | None, after: Document) -> list[TextSearch]:
@@ -418,14 +415,14 @@ class ModelMethods(Generic[M]):
         steps = write(CollectionMethods(checked, self._namespace, _AS_SENT))
         return self._after_guard_indexes(steps) if target is self._store else steps  # else it creates them
 
-    def _after_guard_indexes(self, steps: Steps[T]) -> Steps[T]:
+    def _after_guard_indexes[T](self, steps: Steps[T]) -> Steps[T]:
         form, collection = self._form, self._scope.client_store().cached(self._namespace)
         if collection is not None and collection is not form.guarded:
             form.guarded = collection
             postpone_usual(form, collection)
         return self._after_postponed(form, steps) if form.postponed else steps
 
-    def _after_postponed(self, form: ModelForm[M], steps: Steps[T]) -> Steps[T]:
+    def _after_postponed[T](self, form: ModelForm[M], steps: Steps[T]) -> Steps[T]:
         """Build the postponed guard indexes, unless that would make the caller's transaction fail. Run the steps."""
         buffer, store = self._scope.buffer, self._scope.outer_store()
         if buffer is None:

@@ -7,7 +7,7 @@ the current tenant, and that one does the work. So all that a call returns, also
 import inspect
 from collections.abc import Callable
 from functools import lru_cache, wraps
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from zkv.client.documents.aio import AsyncCollection
 from zkv.client.documents.blocking import Collection, CollectionAttributes, Scope
@@ -21,11 +21,8 @@ from zkv.client.tenants.context import current_tenant
 from zkv.client.unawaited_writes import is_async
 from zkv.documents.store.layout.collection import Namespace
 
-C = TypeVar("C", bound=type)
-M = TypeVar("M")
 
-
-def _in_current_tenant(handle: C) -> C:
+def _in_current_tenant[C: type](handle: C) -> C:
     """Decorate a class: each method of its last base, which is the ordinary handle, runs on `_bound()`."""
     for name, member in vars(handle.__bases__[-1]).items():
         if inspect.isfunction(member) and not name.startswith("_"):
@@ -68,7 +65,7 @@ class DictsPerTenant(CollectionAttributes[Any]):
         return self._ordinary(scope, namespace, lambda scope: IndexedMethods(scope, namespace, indexes))
 
 
-class _ModelsPerTenant(TypedAttributes[Any, M], Generic[M]):
+class _ModelsPerTenant[M](TypedAttributes[Any, M]):
     """The base of the typed handles. The namespace of their declaration has the name of the app."""
 
     _ordinary: Callable[..., TypedAttributes[Any, M]]
@@ -96,7 +93,7 @@ class AsyncPerTenantCollection(DictsPerTenant, AsyncCollection):
 
 
 @_in_current_tenant
-class PerTenantTypedCollection(_ModelsPerTenant[M], TypedCollection[M]):
+class PerTenantTypedCollection[M](_ModelsPerTenant[M], TypedCollection[M]):
     """A TypedCollection of the current tenant."""
 
     _ordinary = TypedCollection
@@ -108,7 +105,7 @@ class PerTenantTypedCollection(_ModelsPerTenant[M], TypedCollection[M]):
 
 
 @_in_current_tenant
-class AsyncPerTenantTypedCollection(_ModelsPerTenant[M], AsyncTypedCollection[M]):
+class AsyncPerTenantTypedCollection[M](_ModelsPerTenant[M], AsyncTypedCollection[M]):
     """An AsyncTypedCollection of the current tenant."""
 
     _ordinary = AsyncTypedCollection

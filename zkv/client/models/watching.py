@@ -1,6 +1,6 @@
 """Begins the watcher of a typed collection, whose documents become models as those of `find` do."""
 
-from typing import Final, TypeVar
+from typing import Final
 
 from zkv.client.models.methods import ModelMethods
 from zkv.core.client.steps import Steps
@@ -8,13 +8,12 @@ from zkv.documents.store.change_streams.collection_watch import CollectionWatch,
 from zkv.documents.store.layout.bson_codec import decode
 from zkv.errors import CodecError
 
-M = TypeVar("M")
 _KEPT_CHANGE: Final = (
     "no migration alters a past change, so iterate again to skip it, or watch without a token and read the list again"
 )
 
 
-def watch_models(methods: ModelMethods[M], after: str | None) -> Steps[CollectionWatch[M]]:
+def watch_models[M](methods: ModelMethods[M], after: str | None) -> Steps[CollectionWatch[M]]:
     """Begin to follow the documents of the model's kind."""
     mapping = methods._mapping
 

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator
 from types import TracebackType
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from zkv.client.queues.blocking import Job, JobAttributes, Queue, QueueTransaction, admit, buffer_of, log_outage
 from zkv.client.renewal import AsyncRenewed
@@ -18,8 +18,6 @@ from zkv.core.apps.queues.queue import DeadLetter, QueueCounts, WorkQueue
 from zkv.core.client.durations import Duration
 from zkv.core.client.transactions.writes import TransactionWrites
 
-T = TypeVar("T")
-
 
 def _unawaited(*arguments: object) -> list[str] | None:
     return next((one._buffer.unawaited for one in arguments if isinstance(one, TransactionWrites)), None)
@@ -30,7 +28,7 @@ _awaited_before_end = awaited_before_commit("job", lambda job, *_: job._job.unaw
 
 
 @twin_of(Job)
-class AsyncJob(JobAttributes[T], AsyncRenewed):
+class AsyncJob[T](JobAttributes[T], AsyncRenewed):
     """`Job` for asyncio. A cancellation of the `async with` block releases the job."""
 
     def __init__(self, ask: AsyncAsk, queue: WorkQueue[T], job: HeldJob) -> None:
@@ -76,7 +74,7 @@ class AsyncJob(JobAttributes[T], AsyncRenewed):
 
 
 @twin_of(QueueTransaction)
-class AsyncQueueTransaction(Generic[T]):
+class AsyncQueueTransaction[T]:
     """`QueueTransaction` for asyncio."""
 
     def __init__(self, queue: "AsyncQueue[T]", txn: AsyncTransaction) -> None:
@@ -89,7 +87,7 @@ class AsyncQueueTransaction(Generic[T]):
 
 
 @twin_of(Queue)
-class AsyncQueue(Generic[T]):
+class AsyncQueue[T]:
     """`Queue` for asyncio. If `claim` is cancelled after it has taken a lease, the job is free when that expires."""
 
     def __init__(self, ask: AsyncAsk, queue: WorkQueue[T]) -> None:

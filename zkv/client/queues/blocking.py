@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from functools import cached_property
 from threading import get_ident
 from types import TracebackType
-from typing import Final, Generic, Self, TypedDict, TypeVar
+from typing import Final, Self, TypedDict
 
 from zkv.client.queues.job_log import job_logger
 from zkv.client.renewal import Renewed
@@ -25,7 +25,6 @@ from zkv.errors import InvalidRequest, ZkvError
 from zkv.net import machine
 from zkv.net.machine import now_ms
 
-T = TypeVar("T")
 _LOG: Final = job_logger("zkv.queue")
 
 
@@ -43,7 +42,7 @@ class QueueOptions(PolicyOptions, total=False):
     table: str
 
 
-class JobAttributes(Generic[T]):
+class JobAttributes[T]:
     """The base of Job and AsyncJob, with the attributes that need no request."""
 
     def __init__(self, ask: AnyAsk, queue: WorkQueue[T], job: HeldJob) -> None:
@@ -88,7 +87,7 @@ class JobAttributes(Generic[T]):
         return isinstance(error, Exception)
 
 
-class Job(JobAttributes[T], Renewed):
+class Job[T](JobAttributes[T], Renewed):
     """A claimed job. No other worker gets it while its lease runs. After that, each call raises LeaseLost.
 
     `with job:` renews the lease while the block runs, and acknowledges the job at its end. After an exception, it
@@ -147,7 +146,7 @@ class Job(JobAttributes[T], Renewed):
         return self._end_of_block(error)
 
 
-class QueueTransaction(Generic[T]):
+class QueueTransaction[T]:
     """A queue in a transaction. `Queue.within` returns it."""
 
     def __init__(self, queue: "Queue[T]", txn: Transaction) -> None:
@@ -159,7 +158,7 @@ class QueueTransaction(Generic[T]):
         return self._queue.put(value, delay_s=delay_s, txn=self._txn)
 
 
-class Queue(Generic[T]):
+class Queue[T]:
     """A work queue. `client.queue` returns it. Any number of threads and processes put and claim its jobs.
 
     `for job in queue:` is `queue.jobs()`.
@@ -227,7 +226,7 @@ class Queue(Generic[T]):
         return run(self._ask, self._queue.discard(job_id))
 
 
-def work_queue(
+def work_queue[T](
     name: str, table: str, codec: AnyCodec, policy: Policy, connection: Callable[[], int] = lambda: 0, *, app: str = ""
 ) -> WorkQueue[T]:
     """Create the core's handle of a queue, with the clock and random numbers of this machine. Nothing is sent."""

@@ -7,7 +7,7 @@ from contextvars import copy_context
 from functools import partial
 from math import isfinite
 from threading import Thread
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from zkv.client.documents.aio import run
@@ -19,15 +19,13 @@ from zkv.client.reports.results import Query, Rows, arrow_table, library
 from zkv.client.shared_methods import twin_of
 from zkv.core.client.steps import Steps
 
-R = TypeVar("R")
-T = TypeVar("T")
 _POLL_S: Final = 0.05
 _ROWS_AT_ONCE: Final = 1_000  # other tasks run after so many rows of an iteration
 _turns: Final[WeakValueDictionary[Hashable, asyncio.Semaphore]] = WeakValueDictionary()
 
 
 @twin_of(Report)
-class AsyncReport(Generic[T]):
+class AsyncReport[T]:
     """`Report` for asyncio, with `async for`. A cancellation ends the query, and keeps what is loaded."""
 
     def __init__(self, request: ReportRequest) -> None:
@@ -48,7 +46,7 @@ class AsyncReport(Generic[T]):
             if number % _ROWS_AT_ONCE == 0:
                 await asyncio.sleep(0)
 
-    async def _fetch(self, fetch: Callable[[Query], Any], convert: Callable[[Any], R], *libraries: str) -> R:
+    async def _fetch[R](self, fetch: Callable[[Query], Any], convert: Callable[[Any], R], *libraries: str) -> R:
         request, loop = self._request, asyncio.get_running_loop()
         store, deadline = request.begin()
         around = Surroundings(store, deadline, partial(_on_loop, loop, request.ask_until(deadline)))
@@ -70,7 +68,7 @@ class AsyncReport(Generic[T]):
             raise request.timeout() from None
 
 
-async def _in_thread(work: Callable[[], R], deadline: Deadline) -> R:
+async def _in_thread[R](work: Callable[[], R], deadline: Deadline) -> R:
     """A daemon thread does not keep the process alive, if the event loop stops before the report has ended."""
     outcome: futures.Future[R] = futures.Future()
     outcome.set_running_or_notify_cancel()
@@ -82,7 +80,7 @@ async def _in_thread(work: Callable[[], R], deadline: Deadline) -> R:
         raise
 
 
-def _complete(outcome: futures.Future[R], work: Callable[[], R]) -> None:
+def _complete[R](outcome: futures.Future[R], work: Callable[[], R]) -> None:
     try:
         outcome.set_result(work())
     except BaseException as error:
@@ -95,7 +93,7 @@ def _cancel(outcome: futures.Future[Any], deadline: Deadline) -> None:
         asyncio.get_running_loop().call_later(_POLL_S, _cancel, outcome, deadline)
 
 
-def _on_loop(loop: asyncio.AbstractEventLoop, ask: Callable[..., Any], steps: Steps[R]) -> R:
+def _on_loop[R](loop: asyncio.AbstractEventLoop, ask: Callable[..., Any], steps: Steps[R]) -> R:
     """Run steps on the event loop, and wait for their end: their source serves one caller at a time."""
     if loop.is_closed():
         raise Ended

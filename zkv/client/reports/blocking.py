@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from zkv.client.documents.blocking import run
 from zkv.client.reports.requests import ReportRequest, Surroundings
@@ -11,11 +11,8 @@ from zkv.client.reports.results import Query, Rows, arrow_table, library
 if TYPE_CHECKING:
     from zkv.client.reports.runs import CheckedReport
 
-R = TypeVar("R")
-T = TypeVar("T")
 
-
-class Report(Generic[T]):
+class Report[T]:
     """A query in SQL, which keeps the tenant in which `App.sql` was called. Each method or iteration runs it."""
 
     def __init__(self, request: ReportRequest) -> None:
@@ -39,7 +36,7 @@ class Report(Generic[T]):
     def __iter__(self) -> Iterator[T]:
         return self._fetch(Rows).each(self._request.into)
 
-    def _fetch(self, fetch: Callable[[Query], R]) -> R:
+    def _fetch[R](self, fetch: Callable[[Query], R]) -> R:
         store, deadline = self._request.begin()
         around = Surroundings(store, deadline, partial(run, self._request.ask_until(deadline)))
         return checked(self._request).run(around, fetch)

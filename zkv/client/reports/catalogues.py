@@ -7,7 +7,7 @@ from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache, partial
 from threading import Lock
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from zkv.client import guards
 from zkv.client.migrations.declarations import Declarations
@@ -21,7 +21,6 @@ from zkv.client.reports.tables import Table, base_model, secrets_of
 from zkv.client.reports.zones import has_local_times, require_local_arguments
 from zkv.errors import InvalidRequest
 
-T = TypeVar("T")
 TENANT: Final = "tenant"
 TENANTS: Final = "tenants"
 TENANTS_COLUMNS: Final = f"{TENANT} VARCHAR, held BOOLEAN"
@@ -83,7 +82,7 @@ class Catalogue:
             raise InvalidRequest(what, advice="rename the field, and keep its stored name as an alias")
         self._tables[table.name] = table, columns
 
-    def _once(self, key: Hashable, compute: Callable[..., T], *arguments: Any) -> T:
+    def _once[T](self, key: Hashable, compute: Callable[..., T], *arguments: Any) -> T:
         found: list[T] | None = self._kept.get(key)
         if found is None:
             if len(self._kept) >= _KEPT_MAX:

@@ -6,7 +6,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import count
 from math import ceil, isfinite
-from typing import Final, TypeVar
+from typing import Final
 
 from zkv.client.reports.catalogues import TENANT, TENANTS, TENANTS_COLUMNS, Need, Plan
 from zkv.client.reports.deadlines import Deadline
@@ -20,7 +20,6 @@ from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.following.batches import Batch, Rows, Scope, Source
 from zkv.documents.store.following.expiry_times import expiry_times
 
-T = TypeVar("T")
 _MEASURE_BYTES: Final = 256 * 1024  # are written between two measurements
 _ALL_TENANTS: Final = f"stored.{TENANTS}"
 
@@ -99,7 +98,7 @@ class Copy:
             table.show(digits if any(one.type.has_decimals for one in need.used) else None)
             self.is_sound = True
 
-    def query(self, plan: Plan, parameters: Parameters, fetch: Callable[[Query], T], deadline: Deadline) -> T:
+    def query[T](self, plan: Plan, parameters: Parameters, fetch: Callable[[Query], T], deadline: Deadline) -> T:
         """Call `fetch` in a read-only transaction, which ends at the deadline."""
         connection, left_s = self._connection, deadline.left_s()
         self.is_sound = False

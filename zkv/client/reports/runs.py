@@ -5,7 +5,7 @@ All of this blocks. For asyncio, it runs in a thread, which passes the requests 
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from zkv.client.reports.catalogues import catalogue_of
 from zkv.client.reports.copies import Copy
@@ -22,7 +22,6 @@ from zkv.documents.store.following.batches import Batch, Moment, Scope
 from zkv.documents.store.following.follower import Follower
 from zkv.errors import AccessDeniedError, InvalidRequest, Timeout, TooLarge, ZkvError
 
-T = TypeVar("T")
 _SIGNALLED: Final = "Query interrupted"  # DuckDB raises this in place of the exception of a signal's handler
 
 
@@ -42,7 +41,7 @@ class CheckedReport:
         # One copy serves all queries that read only shared tables.
         self._scope = request.scope if names or plan.lists_tenants else Scope(request.scope.app)
 
-    def run(self, around: Surroundings, fetch: Callable[[Query], T]) -> T:
+    def run[T](self, around: Surroundings, fetch: Callable[[Query], T]) -> T:
         """Return what `fetch` makes of the query."""
         key = None if around.source else (around.store, self._scope)
         try:
@@ -61,7 +60,7 @@ class CheckedReport:
         source = (around.source or Follower)(around.store, self._scope)
         return Copy(Instance(self._pool.work_bytes, files=around.files), around.store, self._scope, source)
 
-    def _with_current_digits(self, around: Surroundings, copy: Copy, fetch: Callable[[Query], T]) -> T:
+    def _with_current_digits[T](self, around: Surroundings, copy: Copy, fetch: Callable[[Query], T]) -> T:
         """The digits of a table only widen. So a failure that a deleted value can have caused leads to a new load."""
         try:
             return self._query(around, copy, fetch)
@@ -74,7 +73,7 @@ class CheckedReport:
             copy.release(names)
         return self._query(around, copy, fetch)
 
-    def _query(self, around: Surroundings, copy: Copy, fetch: Callable[[Query], T]) -> T:
+    def _query[T](self, around: Surroundings, copy: Copy, fetch: Callable[[Query], T]) -> T:
         request, plan = self._request, self._plan
         if plan.needs or plan.lists_tenants:
             self._bind(copy, self._refresh(around, copy))

@@ -1,14 +1,14 @@
 """Table handles of the asyncio client."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
-from typing import Any, Generic, ParamSpec, Protocol, TypeVar, overload
+from typing import Any, Protocol, overload
 
 from zkv.client.async_batches import all_keys, converted, is_short, merged, row_slices
 from zkv.client.iterators import AsyncChangeIterator
 from zkv.client.memoize.memoized import AsyncMemoized, needs_options
 from zkv.client.scan_iterators import AsyncScanIterator
 from zkv.client.shared_methods import twin_of
-from zkv.client.tables.blocking import Bound, Table, TableScan, TableTransaction, TableWatch, TableWrites, time_left
+from zkv.client.tables.blocking import Table, TableScan, TableTransaction, TableWatch, TableWrites, time_left
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.core.apps.memoize.entry import MemoPolicy
 from zkv.core.client.calls import refuses_start_alone
@@ -18,12 +18,6 @@ from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes, Level, all_of
 from zkv.core.client.tables import RowCodec, TableChange, TableCodec, TableEntry, as_given
 from zkv.errors import InvalidRequest
-
-T = TypeVar("T")
-P = ParamSpec("P")
-R = TypeVar("R")
-D = TypeVar("D")
-K = TypeVar("K", bound=Bytes)
 
 
 class _Client(Protocol):
@@ -50,7 +44,7 @@ class _Client(Protocol):
 
 
 @twin_of(TableTransaction)
-class AsyncTableTransaction(TableWrites[T]):
+class AsyncTableTransaction[T](TableWrites[T]):
     """`TableTransaction` for asyncio. Reads are awaited. Writes are only buffered, and are not awaited."""
 
     def __init__(self, txn: AsyncTransaction, codec: TableCodec[T]) -> None:
@@ -62,15 +56,15 @@ class AsyncTableTransaction(TableWrites[T]):
     @overload
     async def get(self, key: Bytes, *, check: bool = True) -> T | None: ...
     @overload
-    async def get(self, key: Bytes, default: D, *, check: bool = True) -> T | D: ...
+    async def get[D](self, key: Bytes, default: D, *, check: bool = True) -> T | D: ...
     async def get(self, key: Bytes, default: object = None, *, check: bool = True) -> object:
         return self._codec.value(key, await self._txn.get(key, table=self._codec.name, check=check), default)
 
-    async def mget(self, keys: Iterable[K], *, check: bool = True) -> dict[K, T]:
+    async def mget[K: Bytes](self, keys: Iterable[K], *, check: bool = True) -> dict[K, T]:
         wanted = all_of(keys, "keys")
         return self._codec.values(wanted, await self._txn.mget(wanted, table=self._codec.name, check=check))
 
-    async def scan(
+    async def scan[Bound: (str, bytes) = str](
         self, start: Bound | None = None, end: Bound | None = None, prefix: Bound | None = None
     ) -> list[tuple[Bound, T]]:
         codec = RowCodec[Bound, T](self._codec, start, end, prefix)
@@ -78,7 +72,7 @@ class AsyncTableTransaction(TableWrites[T]):
 
 
 @twin_of(TableScan)
-class AsyncTableScan(Generic[K, T]):
+class AsyncTableScan[K: Bytes, T]:
     """`TableScan` for asyncio."""
 
     def __init__(self, rows: AsyncScanIterator, codec: RowCodec[K, T]) -> None:
@@ -106,7 +100,7 @@ class AsyncTableScan(Generic[K, T]):
         return _Calls(next_row)
 
 
-class _Calls(AsyncIterator[T]):
+class _Calls[T](AsyncIterator[T]):
     """An iterator that calls a function for each item. Unlike a generator, it can continue after an error."""
 
     def __init__(self, call: Callable[[], Awaitable[T]]) -> None:
@@ -117,7 +111,7 @@ class _Calls(AsyncIterator[T]):
 
 
 @twin_of(TableWatch)
-class AsyncTableWatch(Generic[K, T]):
+class AsyncTableWatch[K: Bytes, T]:
     """`TableWatch` for asyncio."""
 
     def __init__(self, changes: AsyncChangeIterator, codec: RowCodec[K, T]) -> None:
@@ -141,7 +135,7 @@ class AsyncTableWatch(Generic[K, T]):
 
 
 @twin_of(Table)
-class AsyncTable(Generic[T]):
+class AsyncTable[T]:
     """`Table` for asyncio."""
 
     def __init__(self, client: _Client, name: str, codec: AnyCodec, may_drop: Collection[str] = ()) -> None:
@@ -159,7 +153,7 @@ class AsyncTable(Generic[T]):
         return joined
 
     @needs_options
-    def memoize(
+    def memoize[**P, R](
         self,
         *,
         ttl_s: Duration,
@@ -197,7 +191,7 @@ class AsyncTable(Generic[T]):
     @overload
     async def get(self, key: Bytes, *, r: str = "linearizable", timeout_s: Duration | None = None) -> T | None: ...
     @overload
-    async def get(
+    async def get[D](
         self, key: Bytes, default: D, *, r: str = "linearizable", timeout_s: Duration | None = None
     ) -> T | D: ...
     async def get(
@@ -236,7 +230,7 @@ class AsyncTable(Generic[T]):
         data = self._codec.encode(prefix, value)
         return await self._client.append(prefix, data, table=self.name, timeout_s=timeout_s)
 
-    async def mput(
+    async def mput[K: Bytes](
         self,
         rows: Mapping[K, T],
         *,
@@ -249,14 +243,14 @@ class AsyncTable(Generic[T]):
         found = await self._client.mput(data, table=self.name, w=w, ttl_s=ttl_s, timeout_s=timeout_s)
         return as_given(data, found) if is_short(data) else await converted(as_given, data, found)
 
-    async def mget(
+    async def mget[K: Bytes](
         self, keys: Iterable[K], *, r: str = "linearizable", timeout_s: Duration | None = None
     ) -> dict[K, T]:
         wanted, values = all_of(keys, "keys") if is_short(keys) else await all_keys(keys), self._codec.values
         found = await self._client.mget(wanted, table=self.name, r=r, timeout_s=timeout_s)
         return values(wanted, found) if is_short(wanted) else await converted(values, wanted, found)
 
-    async def mdelete(
+    async def mdelete[K: Bytes](
         self, keys: Iterable[K], *, w: Level = "majority", timeout_s: Duration | None = None
     ) -> dict[K, bool]:
         wanted = all_of(keys, "keys") if is_short(keys) else await all_keys(keys)
@@ -276,7 +270,7 @@ class AsyncTable(Generic[T]):
             start=start, end=end, prefix=prefix, table=self.name, timeout_s=timeout_s
         )
 
-    def scan(  # noqa: PLR0913  each argument bounds the same range
+    def scan[Bound: (str, bytes) = str](  # noqa: PLR0913  each argument bounds the same range
         self,
         start: Bound | None = None,
         end: Bound | None = None,
@@ -303,7 +297,7 @@ class AsyncTable(Generic[T]):
     ) -> bool:
         return await self._client.wait(key, prefix=prefix, version=version, table=self.name, timeout_s=timeout_s)
 
-    def watch(
+    def watch[Bound: (str, bytes) = str](
         self,
         prefix: Bound | None = None,
         *,

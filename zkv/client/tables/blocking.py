@@ -1,7 +1,7 @@
 """Table handles of the synchronous client. A handle adds the name of a table and a codec to the client's calls."""
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import Any, Generic, ParamSpec, Protocol, TypeVar, overload
+from typing import Any, Protocol, overload
 
 from zkv.client.arguments import deadline_after
 from zkv.client.iterators import ChangeIterator
@@ -19,13 +19,6 @@ from zkv.core.client.transactions.transaction import Appended
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest
 from zkv.net.clock import now_ms
-
-T = TypeVar("T")
-P = ParamSpec("P")
-R = TypeVar("R")
-D = TypeVar("D")
-K = TypeVar("K", bound=Bytes)
-Bound = TypeVar("Bound", str, bytes, default=str)
 
 
 class _Client(Protocol):
@@ -57,7 +50,7 @@ def time_left(default_ms: int, timeout_s: Duration | None) -> Callable[[], float
     return lambda: max(deadline_ms - now_ms(), 1) / 1_000
 
 
-class TableWrites(Generic[T]):
+class TableWrites[T]:
     """The methods of a table in a transaction that send no request. Both clients share them."""
 
     def __init__(self, txn: TransactionWrites, codec: TableCodec[T]) -> None:
@@ -103,7 +96,7 @@ class TableWrites(Generic[T]):
         return self._writes.version_read(key, table=self._codec.name)
 
 
-class TableTransaction(TableWrites[T]):
+class TableTransaction[T](TableWrites[T]):
     """A table in a transaction. `Table.within` returns it. Reads return the transaction's own writes."""
 
     def __init__(self, txn: Transaction, codec: TableCodec[T]) -> None:
@@ -115,17 +108,17 @@ class TableTransaction(TableWrites[T]):
     @overload
     def get(self, key: Bytes, *, check: bool = True) -> T | None: ...
     @overload
-    def get(self, key: Bytes, default: D, *, check: bool = True) -> T | D: ...
+    def get[D](self, key: Bytes, default: D, *, check: bool = True) -> T | D: ...
     def get(self, key: Bytes, default: object = None, *, check: bool = True) -> object:
         """Return the value, or `default` if there is no row. `check` False: the commit does not depend on this row."""
         return self._codec.value(key, self._txn.get(key, table=self._codec.name, check=check), default)
 
-    def mget(self, keys: Iterable[K], *, check: bool = True) -> dict[K, T]:
+    def mget[K: Bytes](self, keys: Iterable[K], *, check: bool = True) -> dict[K, T]:
         """Return key -> value for those keys that have a row."""
         wanted = all_of(keys, "keys")
         return self._codec.values(wanted, self._txn.mget(wanted, table=self._codec.name, check=check))
 
-    def scan(
+    def scan[Bound: (str, bytes) = str](
         self, start: Bound | None = None, end: Bound | None = None, prefix: Bound | None = None
     ) -> list[tuple[Bound, T]]:
         """Return all rows (key, value) of a range of a range table. Keys are str, unless a bound is bytes."""
@@ -133,7 +126,7 @@ class TableTransaction(TableWrites[T]):
         return [codec.row(*row) for row in self._txn.scan(start, end, prefix, table=self._codec.name)]
 
 
-class TableScan(Generic[K, T]):
+class TableScan[K: Bytes, T]:
     """Iterates over the decoded rows (key, value) of `Table.scan`.
 
     After a CodecError, it continues with the next row. After any other error, it tries the same row again.
@@ -165,7 +158,7 @@ class TableScan(Generic[K, T]):
         return _Calls(next_row)
 
 
-class _Calls(Iterator[T]):
+class _Calls[T](Iterator[T]):
     """An iterator that calls a function for each item. Unlike a generator, it can continue after an error."""
 
     def __init__(self, call: Callable[[], T]) -> None:
@@ -175,7 +168,7 @@ class _Calls(Iterator[T]):
         return self._call()
 
 
-class TableWatch(Generic[K, T]):
+class TableWatch[K: Bytes, T]:
     """Iterates over the changes, and waits for the next one. After a CodecError, it continues with the next change."""
 
     def __init__(self, changes: ChangeIterator, codec: RowCodec[K, T]) -> None:
@@ -194,7 +187,7 @@ class TableWatch(Generic[K, T]):
         return self._codec.change(next(self._changes))
 
 
-class Table(Generic[T]):
+class Table[T]:
     """A table with a codec. `client.table` returns it. Its calls and their options are those of the client.
 
     A value that the codec cannot encode or decode raises CodecError. Results have the keys as they were given.
@@ -216,7 +209,7 @@ class Table(Generic[T]):
         return joined
 
     @needs_options
-    def memoize(
+    def memoize[**P, R](
         self,
         *,
         ttl_s: Duration,
@@ -267,7 +260,9 @@ class Table(Generic[T]):
     @overload
     def get(self, key: Bytes, *, r: str = "linearizable", timeout_s: Duration | None = None) -> T | None: ...
     @overload
-    def get(self, key: Bytes, default: D, *, r: str = "linearizable", timeout_s: Duration | None = None) -> T | D: ...
+    def get[D](
+        self, key: Bytes, default: D, *, r: str = "linearizable", timeout_s: Duration | None = None
+    ) -> T | D: ...
     def get(
         self, key: Bytes, default: object = None, *, r: str = "linearizable", timeout_s: Duration | None = None
     ) -> object:
@@ -310,7 +305,7 @@ class Table(Generic[T]):
         data = self._codec.encode(prefix, value)
         return self._client.append(prefix, data, table=self.name, timeout_s=timeout_s)
 
-    def mput(
+    def mput[K: Bytes](
         self,
         rows: Mapping[K, T],
         *,
@@ -322,12 +317,16 @@ class Table(Generic[T]):
         data = self._codec.encode_all(rows)
         return as_given(data, self._client.mput(data, table=self.name, w=w, ttl_s=ttl_s, timeout_s=timeout_s))
 
-    def mget(self, keys: Iterable[K], *, r: str = "linearizable", timeout_s: Duration | None = None) -> dict[K, T]:
+    def mget[K: Bytes](
+        self, keys: Iterable[K], *, r: str = "linearizable", timeout_s: Duration | None = None
+    ) -> dict[K, T]:
         """Read all keys, each on its own, and return key -> value for those that have a row."""
         wanted = all_of(keys, "keys")
         return self._codec.values(wanted, self._client.mget(wanted, table=self.name, r=r, timeout_s=timeout_s))
 
-    def mdelete(self, keys: Iterable[K], *, w: Level = "majority", timeout_s: Duration | None = None) -> dict[K, bool]:
+    def mdelete[K: Bytes](
+        self, keys: Iterable[K], *, w: Level = "majority", timeout_s: Duration | None = None
+    ) -> dict[K, bool]:
         """Remove all keys, each on its own, and return key -> whether there was a row."""
         wanted = all_of(keys, "keys")
         return as_given(wanted, self._client.mdelete(wanted, table=self.name, w=w, timeout_s=timeout_s))
@@ -344,7 +343,7 @@ class Table(Generic[T]):
         """Delete the rows with start <= key < end and the prefix, and return their number. This is not atomic."""
         return self._client.delete_range(start=start, end=end, prefix=prefix, table=self.name, timeout_s=timeout_s)
 
-    def scan(  # noqa: PLR0913  each argument bounds the same range
+    def scan[Bound: (str, bytes) = str](  # noqa: PLR0913  each argument bounds the same range
         self,
         start: Bound | None = None,
         end: Bound | None = None,
@@ -373,7 +372,7 @@ class Table(Generic[T]):
         """Wait until a row, or any row with a prefix, changes. Returns False if nothing has within `timeout_s`."""
         return self._client.wait(key, prefix=prefix, version=version, table=self.name, timeout_s=timeout_s)
 
-    def watch(
+    def watch[Bound: (str, bytes) = str](
         self,
         prefix: Bound | None = None,
         *,

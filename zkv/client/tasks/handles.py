@@ -2,7 +2,7 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Generic, TypeVar, cast
+from typing import cast
 
 from zkv.client.app_connections import AppConnection, AsyncAppConnection
 from zkv.client.queues.blocking import wall_ms
@@ -20,11 +20,8 @@ from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import Conflict, InvalidRequest, JobFailed, ResultGone, Timeout
 
-R_co = TypeVar("R_co", covariant=True)
-T = TypeVar("T")
 
-
-class _Handle(ABC, Generic[R_co]):
+class _Handle[R](ABC):
     """The base of JobHandle and AsyncJobHandle, with all that sends no request.
 
     `job_id` can be an id of the caller's choice. All calls belong to the `transaction` until that has ended. The handle
@@ -68,7 +65,7 @@ class _Handle(ABC, Generic[R_co]):
     def _connection(self) -> AppConnection | AsyncAppConnection:
         """The connection that sends the handle's requests."""
 
-    def _with_jobs(self, call: Callable[[TaskJobs], Steps[T]], *, only_reads: bool) -> Steps[T]:
+    def _with_jobs[T](self, call: Callable[[TaskJobs], Steps[T]], *, only_reads: bool) -> Steps[T]:
         """Make a call on the task's jobs in the handle's tenant, and in the queue that has this job."""
 
         def in_queue(jobs: TaskJobs) -> Steps[T]:
@@ -81,7 +78,7 @@ class _Handle(ABC, Generic[R_co]):
             return (yield from of_tenant.reading(self._open_transaction, in_queue))
         return (yield from in_queue((yield from of_tenant.resolved(self._open_transaction))))
 
-    def _call(self, method: Callable[[StoredJob], Steps[T]], *, only_reads: bool = True) -> Steps[T]:
+    def _call[T](self, method: Callable[[StoredJob], Steps[T]], *, only_reads: bool = True) -> Steps[T]:
         transaction = self._open_transaction
         return self._with_jobs(lambda jobs: method(jobs.job(self._id, transaction)), only_reads=only_reads)
 
@@ -108,7 +105,7 @@ class _Handle(ABC, Generic[R_co]):
             raise InvalidRequest(f"job {self._id} runs only after the commit", advice="commit before you call result")
         raise Conflict(f"job {self._id} has ended since the transaction read it")
 
-    def _result(self, timeout_s: Duration | None) -> Steps[R_co]:
+    def _result(self, timeout_s: Duration | None) -> Steps[R]:
         name, signature = f"job {self._id} of task {self._task.name}", self._task.signature
         self._was_queued |= self._is_new and self._transaction is not None and self._transaction.has_committed
         status = yield from self._with_jobs(lambda jobs: self._final_status(jobs, timeout_s), only_reads=True)
@@ -126,13 +123,13 @@ class _Handle(ABC, Generic[R_co]):
         if status.state == "absent" and not self._was_queued:
             what = f"{name} was never queued, or has finished without a result"
             raise ResultGone(what, advice='let the task return a value, or declare it with `unique="once"`')
-        return cast(R_co, signature.decode_result(status.result))
+        return cast(R, signature.decode_result(status.result))
 
     def _note_queued(self) -> None:
         self._was_queued = True
 
 
-class JobHandle(_Handle[R_co]):
+class JobHandle[R](_Handle[R]):
     """A job of a task. `Task.enqueue`, `Task.job` and `App.job` return it."""
 
     def _connection(self) -> AppConnection:
@@ -142,7 +139,7 @@ class JobHandle(_Handle[R_co]):
         """Return the present state of the job, with the error of a dead letter."""
         return run(self._task.app.blocking().ask, self._call(StoredJob.status))
 
-    def result(self, *, timeout_s: Duration | None = None) -> R_co:
+    def result(self, *, timeout_s: Duration | None = None) -> R:
         """Wait for the end of the job, and return its result. Without `timeout_s`, it waits forever.
 
         Raises Timeout, JobFailed for a dead letter or a cancelled job, and ResultGone. For a task without a result, it
@@ -172,7 +169,7 @@ def _unawaited(handle: _Handle[object]) -> list[str] | None:
 
 
 @twin_of(JobHandle)
-class AsyncJobHandle(_Handle[R_co]):
+class AsyncJobHandle[R](_Handle[R]):
     """`JobHandle` for asyncio."""
 
     def _connection(self) -> AsyncAppConnection:
@@ -181,7 +178,7 @@ class AsyncJobHandle(_Handle[R_co]):
     async def status(self) -> JobStatus:
         return await run_async(self._task.app.aio().ask, self._call(StoredJob.status))
 
-    async def result(self, *, timeout_s: Duration | None = None) -> R_co:
+    async def result(self, *, timeout_s: Duration | None = None) -> R:
         return await run_async(self._task.app.aio().ask, self._result(timeout_s))
 
     @awaited_before_commit("job", _unawaited)

@@ -3,7 +3,7 @@
 from datetime import datetime
 from functools import update_wrapper
 from math import ceil
-from typing import Any, Generic, NamedTuple, ParamSpec, Self, TypeVar, overload
+from typing import Any, NamedTuple, Self, overload
 
 from zkv.client.app_connections import AppConnection, AsyncAppConnection
 from zkv.client.runners import run, run_async
@@ -25,9 +25,6 @@ from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import InvalidRequest
 
-P = ParamSpec("P")
-R_co = TypeVar("R_co", covariant=True)
-
 
 class _Choices(NamedTuple):
     """What `using` and `within` have chosen for the next jobs."""
@@ -43,7 +40,7 @@ class _Choices(NamedTuple):
         return None if self.txn is None else self.txn._buffer
 
 
-class TaskAttributes(Generic[P, R_co]):
+class TaskAttributes[**P, R]:
     """The base of Task and AsyncTask, with all that sends no request."""
 
     def __init__(self, definition: TaskDefinition, choices: _Choices | None = None) -> None:
@@ -57,12 +54,12 @@ class TaskAttributes(Generic[P, R_co]):
         return self._definition.name
 
     @property
-    def blocking(self) -> "Task[P, R_co]":
+    def blocking(self) -> "Task[P, R]":
         """This task for a caller that blocks."""
         return Task(self._definition, self._choices)
 
     @property
-    def aio(self) -> "AsyncTask[P, R_co]":
+    def aio(self) -> "AsyncTask[P, R]":
         """This task for a caller that awaits."""
         return AsyncTask(self._definition, self._choices)
 
@@ -87,10 +84,10 @@ class TaskAttributes(Generic[P, R_co]):
         return type(self)(self._definition, choices)
 
     @overload
-    def within(self, txn: Transaction) -> "Task[P, R_co]": ...
+    def within(self, txn: Transaction) -> "Task[P, R]": ...
     @overload
-    def within(self, txn: AsyncTransaction) -> "AsyncTask[P, R_co]": ...
-    def within(self, txn: Transaction | AsyncTransaction) -> "Task[P, R_co] | AsyncTask[P, R_co]":
+    def within(self, txn: AsyncTransaction) -> "AsyncTask[P, R]": ...
+    def within(self, txn: Transaction | AsyncTransaction) -> "Task[P, R] | AsyncTask[P, R]":
         """Return this task in a transaction, whose commit queues the jobs: `mail.within(txn).enqueue(order)`.
 
         The handles of `enqueue` and `job` belong to it until it ends. In an AsyncTransaction, calls are awaited.
@@ -124,10 +121,10 @@ class TaskAttributes(Generic[P, R_co]):
         )
 
 
-class Task(TaskAttributes[P, R_co]):
+class Task[**P, R](TaskAttributes[P, R]):
     """A function that workers run. `App.task` makes it. A direct call runs the function here, without a job."""
 
-    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R_co]:
+    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
         """Queue a job with these arguments. Raises InvalidRequest if they do not fit the function's annotations.
 
         After an error with the effect "unknown", the job may exist.
@@ -137,7 +134,7 @@ class Task(TaskAttributes[P, R_co]):
         job = run(connection.started().ask, steps)
         return JobHandle(self._definition, job.id, self._choices.buffer, self._choices.tenant, is_new=job.is_new)
 
-    def job(self, id: str) -> JobHandle[R_co]:
+    def job(self, id: str) -> JobHandle[R]:
         """Return the handle of a job, by its own id or by the one that was given to `using`. This sends no request."""
         return JobHandle(self._definition, id, self._choices.buffer, self._choices.tenant)
 
@@ -147,17 +144,17 @@ def _unawaited(task: TaskAttributes[..., Any], *_: object) -> list[str] | None:
 
 
 @twin_of(Task)
-class AsyncTask(TaskAttributes[P, R_co]):
+class AsyncTask[**P, R](TaskAttributes[P, R]):
     """`Task` for callers that await. Its function need not be a coroutine."""
 
     @awaited_before_commit("task", _unawaited)
     @in_tenants_of_call
-    async def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncJobHandle[R_co]:
+    async def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncJobHandle[R]:
         connection = self._definition.app.aio()
         steps = self._enqueue(args, kwargs, connection)
         client = await connection.started()
         job = await run_async(client.ask, steps)
         return AsyncJobHandle(self._definition, job.id, self._choices.buffer, self._choices.tenant, is_new=job.is_new)
 
-    def job(self, id: str) -> AsyncJobHandle[R_co]:
+    def job(self, id: str) -> AsyncJobHandle[R]:
         return AsyncJobHandle(self._definition, id, self._choices.buffer, self._choices.tenant)

@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext
 from contextvars import ContextVar
 from functools import wraps
 from types import FrameType
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 from uuid import UUID
 
 from zkv import limits
@@ -29,7 +29,6 @@ from zkv.errors import InvalidRequest
 if TYPE_CHECKING:  # bson is loaded at the first use
     from bson import ObjectId
 
-F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 TenantName: TypeAlias = "str | int | UUID | ObjectId"
 Addresses: TypeAlias = Callable[[], Sequence[str]]
 ENTRIES: Final = ContextVar[tuple["_Entry", ...]]("zkv.tenants", default=())  # the innermost is the last
@@ -102,7 +101,7 @@ def only(tenant: Tenant | None) -> AbstractContextManager[None]:
     return Using(_ALL_APPS, tenant) if tenant is not None or ENTRIES.get() or _of_generators else _NO_BLOCK
 
 
-def in_tenants_of_call(method: F) -> F:
+def in_tenants_of_call[F: Callable[..., Coroutine[Any, Any, Any]]](method: F) -> F:
     """Decorate an async method: if it is called in blocks, it runs in their tenants, wherever it is awaited."""
 
     @wraps(method)

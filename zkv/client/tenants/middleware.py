@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, MutableMapping
 from inspect import isawaitable
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from zkv.client.tenants.context import Resumed, TenantName, Using, name_text
 from zkv.core.apps.tenants.tenant import Tenant
@@ -12,7 +12,6 @@ if TYPE_CHECKING:
     from zkv.client.app import App
     from zkv.client.async_app import AsyncApp
 
-T = TypeVar("T")
 Scope: TypeAlias = MutableMapping[str, Any]
 REFUSAL_HEADERS: Final = {"content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff"}
 
@@ -96,7 +95,7 @@ class WSGITenants:
             raise
 
 
-class InBlock(Generic[T]):
+class InBlock[T]:
     """Iterates over `items`, and makes each of them inside the block."""
 
     def __init__(self, block: Resumed, items: Iterable[T]) -> None:

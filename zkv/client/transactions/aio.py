@@ -4,7 +4,7 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Iterable
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import Self
 
 from zkv.client import guards
 from zkv.client.runners import AsyncAsk, run_async
@@ -24,8 +24,6 @@ from zkv.core.client.transactions.transaction import TransactionBuffer, commit_i
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest
 from zkv.net import machine
-
-T = TypeVar("T")
 
 
 @twin_of(Transaction)
@@ -72,7 +70,7 @@ class AsyncTransaction(TransactionWrites):
             return
         own, unchecked = self._admitted[0], self._ask
 
-        async def checked(request: Request[T], *, timeout_s: Duration | None = None) -> T:
+        async def checked[T](request: Request[T], *, timeout_s: Duration | None = None) -> T:
             await same_cluster.compare(own, ask)
             return await unchecked(request, timeout_s=timeout_s)
 
@@ -94,7 +92,7 @@ class AsyncTransaction(TransactionWrites):
         await self._run(self._ask, self._buffer.leave(error), self._timeout_s)
 
 
-async def transact(
+async def transact[T](
     ask: AsyncAsk, function: Callable[[AsyncTransaction], Awaitable[T]], timeout_s: Duration, hot: HotRows | None = None
 ) -> T:
     """Await the function with a new transaction and commit it. After a Conflict, repeat both until `timeout_s`."""
@@ -105,7 +103,7 @@ async def transact(
         run.end()  # a task that the function has started often first runs during the commit
 
 
-async def _repeat(
+async def _repeat[T](
     ask: AsyncAsk,
     function: Callable[[AsyncTransaction], Awaitable[T]],
     timeout_s: Duration,
@@ -133,7 +131,7 @@ async def _repeat(
     raise attempts.conflict
 
 
-async def _reserving(
+async def _reserving[T](
     transaction: AsyncTransaction,
     function: Callable[[AsyncTransaction], Awaitable[T]],
     last: TransactionBuffer | None,
@@ -160,7 +158,7 @@ async def _reserving(
             reserved_attempt.learn(hot, kind, transaction._buffer, last, now_s, has_conflict=has_conflict)
 
 
-async def _call(
+async def _call[T](
     function: Callable[[AsyncTransaction], Awaitable[T]], transaction: AsyncTransaction, run: FunctionRun
 ) -> T:
     run.transaction = transaction
@@ -171,7 +169,7 @@ async def _call(
         run.leave()
 
 
-def awaitable(result: Awaitable[T]) -> Awaitable[T]:
+def awaitable[T](result: Awaitable[T]) -> Awaitable[T]:
     """Return what a transaction's function has returned. Raises InvalidRequest if it cannot be awaited."""
     if not inspect.isawaitable(result):
         what = "the asyncio client needs an async function for a transaction"

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Iterable
 from threading import get_ident
 from types import TracebackType
-from typing import Any, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 
 from zkv.client import guards
 from zkv.client.runners import Ask, run
@@ -24,11 +24,9 @@ from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest
 from zkv.net import machine
 
-T = TypeVar("T")
-
 
 class _Run(Protocol):
-    def __call__(self, ask: Ask, steps: Steps[T], timeout_s: Duration | None = None) -> T: ...
+    def __call__[T](self, ask: Ask, steps: Steps[T], timeout_s: Duration | None = None) -> T: ...
 
 
 class Transaction(TransactionWrites):
@@ -107,7 +105,7 @@ class Transaction(TransactionWrites):
         self._run(self._ask, self._buffer.leave(error), self._timeout_s)
 
 
-def transact(ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration, hot: HotRows | None = None) -> T:
+def transact[T](ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration, hot: HotRows | None = None) -> T:
     """Call the function with a new transaction and commit it; repeat both after a Conflict until `timeout_s`."""
     attempts = attempts_of(function, timeout_s)
     last: TransactionBuffer | None = None
@@ -131,7 +129,7 @@ def transact(ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration
     raise attempts.conflict
 
 
-def _reserving(
+def _reserving[T](
     transaction: Transaction,
     function: Callable[[Transaction], T],
     last: TransactionBuffer | None,
@@ -170,7 +168,7 @@ def require_no_generator(function: Callable[..., Any]) -> None:
         raise InvalidRequest("the function of a transaction cannot be a generator", advice="return a list")
 
 
-def finished(result: T) -> T:
+def finished[T](result: T) -> T:
     """Return what a transaction's function has returned. Raises InvalidRequest for an awaitable, which has not run."""
     if inspect.isawaitable(result):
         if inspect.iscoroutine(result):

@@ -6,12 +6,11 @@ handle of an app whose table is unknown sends one anyway. That starts the app, a
 
 import inspect
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.core.client import admin
 from zkv.errors import InvalidRequest, ZkvError
 
-T = TypeVar("T")
 AnyAsk = Callable[..., Any]  # of a blocking or an asyncio client
 
 
@@ -39,7 +38,7 @@ def compare_blocking(own: AnyAsk, other: AnyAsk) -> None:
     _in_own_loop(compare(own, other))
 
 
-def _in_own_loop(work: Coroutine[Any, Any, T]) -> T:
+def _in_own_loop[T](work: Coroutine[Any, Any, T]) -> T:
     """Wait for a coroutine. It gets its own thread and event loop, because a client can be one for asyncio."""
     import asyncio
     from concurrent.futures import ThreadPoolExecutor

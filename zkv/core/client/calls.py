@@ -6,7 +6,7 @@ Each function returns the request or the steps of the method, and the timeout.
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
-from typing import Any, ParamSpec, Protocol, TypeVar, cast, get_args
+from typing import Any, Protocol, TypeVar, cast, get_args
 
 from zkv.core.access.rules import AccessRules
 from zkv.core.client import admin
@@ -22,9 +22,7 @@ from zkv.core.shardmap.messages import MapSnapshot
 from zkv.core.staged_names import staged
 from zkv.errors import InvalidRequest, TableExists
 
-P = ParamSpec("P")
 T = TypeVar("T")
-F = TypeVar("F", bound=Callable[..., Any])
 Call = tuple[Request[T], Duration | None]
 ReadCall = tuple[KeyRequest[T], Duration | None]
 StepsCall = tuple[Steps[T], Duration | None]
@@ -148,7 +146,7 @@ def mdelete(
     return ops.mdelete(keys, table=table, w=w), timeout_s
 
 
-def receipt(request: KeyRequest[T], *, timeout_s: Duration | None = None) -> Call[Receipt[T]]:
+def receipt[T](request: KeyRequest[T], *, timeout_s: Duration | None = None) -> Call[Receipt[T]]:
     """Execute a request for one key (see `zkv.requests`). Returns its result and the replicas that have it."""
     return ops.with_receipt(request), timeout_s
 
@@ -222,7 +220,7 @@ def shard_map(*, timeout_s: Duration | None = None) -> Call[MapSnapshot]:
     return admin.shard_map(), timeout_s
 
 
-def refuses_start_alone(delete_range: F) -> F:
+def refuses_start_alone[F: Callable[..., Any]](delete_range: F) -> F:
     """Decorate a method `delete_range` so that it refuses a lone positional key, which could be meant as a prefix."""
 
     def checked(*args: Any, **kwargs: Any) -> Any:

@@ -2,16 +2,14 @@
 
 from collections.abc import Sequence
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.core.client.request import Request
 from zkv.core.client.steps import Steps, Together
 from zkv.errors import ZkvError
 
-T = TypeVar("T")
 
-
-def concurrently(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
+def concurrently[T](operations: Sequence[Steps[T]]) -> Steps[list[T]]:
     """Run all operations to their ends, and return their results, or raise the first of their errors.
 
     They may yield requests and `Together`, but no other special step.
@@ -34,7 +32,9 @@ def concurrently(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
     return results
 
 
-def _resume(operations: Sequence[Steps[T]], answers: dict[int, object], results: list[Any]) -> dict[int, Request[Any]]:
+def _resume[T](
+    operations: Sequence[Steps[T]], answers: dict[int, object], results: list[Any]
+) -> dict[int, Request[Any]]:
     """Give each operation its answer, and return the next steps. The result or error of the others is stored."""
     steps = {}
     for place, answer in answers.items():

@@ -1,7 +1,7 @@
 """Pages that are requested before the caller needs them. The iterators of the clients wait for them."""
 
 from collections.abc import Callable, Iterator
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 from zkv.core.client.durations import Duration
 from zkv.core.client.request import Request
@@ -13,7 +13,7 @@ MakeRequest = Callable[[], Request[T] | None]  # returns an equal request until 
 Fetch = Callable[[Request[T], MakeRequest[T], Duration | None], Pending]  # ..., timeout_s
 
 
-class ScanPages(Generic[Pending]):
+class ScanPages[Pending]:
     """The base of ScanIterator and AsyncScanIterator: the current page, the last returned row, and the next page.
 
     After an error, the next call requests the page again. A generator would end there, which would look like the end of

@@ -79,7 +79,7 @@ def mark_awaited(requests: Sequence[Request[Any]]) -> None:
             request.token = awaited
 
 
-def result_of(request: Request[T]) -> Steps[T]:
+def result_of[T](request: Request[T]) -> Steps[T]:
     """Send one request and return its result. `yield from` this is like `yield request`, but has a known type."""
     result: T = yield request
     return result

@@ -1,7 +1,7 @@
 """Encodes the arguments and decodes the results of a table handle's calls."""
 
 from collections.abc import Collection, Iterable, Mapping
-from typing import Generic, NamedTuple, TypeVar, cast
+from typing import NamedTuple, cast
 
 from zkv import limits
 from zkv.core.client import operations as ops
@@ -14,12 +14,8 @@ from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import CodecError, InvalidRequest
 
-T = TypeVar("T")
-K = TypeVar("K", bound=Bytes)
-R = TypeVar("R")
 
-
-class TableEntry(NamedTuple, Generic[T]):
+class TableEntry[T](NamedTuple):
     """A decoded `value` with its `version`. `ttl_s`: the remaining time; None without a TTL, or with `r="any"`."""
 
     value: T
@@ -27,7 +23,7 @@ class TableEntry(NamedTuple, Generic[T]):
     ttl_s: float | None
 
 
-class TableChange(Generic[K, T]):
+class TableChange[K: Bytes, T]:
     """A change of one row: its `key`, `value` and `version`. `is_deleted`: it was deleted, or has expired."""
 
     __slots__ = ("_change", "is_deleted", "key", "value", "version")
@@ -45,7 +41,7 @@ class TableChange(Generic[K, T]):
         return self._change.cursor
 
 
-class TableCodec(ValueCodec[T]):
+class TableCodec[T](ValueCodec[T]):
     """Converts the arguments and results of the calls on one table.
 
     `has_fields`: the codec is a type that can ignore stored fields. A write may drop those in `may_drop`.
@@ -60,7 +56,7 @@ class TableCodec(ValueCodec[T]):
             raise InvalidRequest("may_drop needs a type with fields as the codec", advice="leave it out")
         self._last_read: tuple[Bytes, VersionedValue] | None = None
 
-    def value(self, key: Bytes, data: bytes | None, default: R) -> T | R:
+    def value[R](self, key: Bytes, data: bytes | None, default: R) -> T | R:
         """Decode the result of `get`, or return `default` if there is no row."""
         return default if data is None else self.decode(key, data)
 
@@ -110,18 +106,18 @@ class TableCodec(ValueCodec[T]):
         elif version:
             buffer.write_timed(self.name, row_key, at_commit, lambda *_: (), name=row_key, subject=None)
 
-    def encode_all(self, rows: Mapping[K, T]) -> dict[K, bytes]:
+    def encode_all[K: Bytes](self, rows: Mapping[K, T]) -> dict[K, bytes]:
         """Encode the rows of `mput`."""
         if not isinstance(rows, Mapping):
             raise InvalidRequest(f"rows must be a mapping of keys to values, not {type(rows).__name__}")
         return {key: self.encode(key, value) for key, value in rows.items()}
 
-    def values(self, keys: Iterable[K], found: Mapping[bytes, bytes | None]) -> dict[K, T]:
+    def values[K: Bytes](self, keys: Iterable[K], found: Mapping[bytes, bytes | None]) -> dict[K, T]:
         """Decode the result of `mget`, and leave out the keys without a row."""
         return {key: self.decode(key, data) for key, data in as_given(keys, found).items() if data is not None}
 
 
-class RowCodec(Generic[K, T]):
+class RowCodec[K: Bytes, T]:
     """Converts the rows of one scan or changefeed. Keys are str, unless one of the bounds is bytes."""
 
     def __init__(self, codec: TableCodec[T], *bounds: K | None) -> None:
@@ -148,6 +144,6 @@ class RowCodec(Generic[K, T]):
             raise CodecError(what, table=table, key=key, advice=advice) from error
 
 
-def as_given(keys: Iterable[K], results: Mapping[bytes, R]) -> dict[K, R]:
+def as_given[K: Bytes, R](keys: Iterable[K], results: Mapping[bytes, R]) -> dict[K, R]:
     """Return the results of a batch under the keys as the caller gave them, str or bytes."""
     return {key: results[key_bytes(key)] for key in keys}

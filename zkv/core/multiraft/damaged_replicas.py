@@ -1,14 +1,17 @@
 """The split that a damaged replica skips by its snapshot (rule 77)."""
 
+from zkv.core.multiraft.interfaces import StateMachine
 from zkv.core.multiraft.replica_lifecycle import ReplicaLifecycle
-from zkv.core.multiraft.turn_state import LocalReplica, M
+from zkv.core.multiraft.turn_state import LocalReplica
 from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard.split import decode_split, local_child_replica, right_of
 from zkv.core.snapshot.messages import SnapshotOffer
 
 
-def create_skipped_child(lifecycle: ReplicaLifecycle[M], hosted: LocalReplica[M], offer: SnapshotOffer) -> None:
+def create_skipped_child[M: StateMachine](
+    lifecycle: ReplicaLifecycle[M], hosted: LocalReplica[M], offer: SnapshotOffer
+) -> None:
     """Create a damaged replica of the shard that was split off before this snapshot, which may need its vote.
 
     The snapshot's range shows that the split took effect. The tombstones show whether that replica has existed before.

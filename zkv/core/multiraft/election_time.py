@@ -1,12 +1,12 @@
 """Changes the election timeout of a process without breaking what its voters have promised (rule 78)."""
 
 from functools import partial
-from typing import Final, Generic
+from typing import Final
 
 import msgspec
 
+from zkv.core.multiraft.interfaces import StateMachine
 from zkv.core.multiraft.multiraft import MultiRaft
-from zkv.core.multiraft.turn_state import M
 from zkv.core.protocol.election_time import ELECTION_MS_MAX
 from zkv.core.raft.leader_lease import NEVER_MS
 
@@ -14,7 +14,7 @@ ELECTION_ROW: Final = b"h"  # the wanted timeout, and the one in use
 LOST_ELECTION_ROW: Final = msgspec.msgpack.encode((0, ELECTION_MS_MAX))
 
 
-class ElectionTime(Generic[M]):
+class ElectionTime[M: StateMachine]:
     """Sets `election_ms` and `promise_ms` of the host's `Timing`.
 
     Invariant: no promise that still runs is longer than `election_ms`, or than the timeout after a restart.

@@ -1,12 +1,11 @@
 """Which log entries the replicas of one process keep in memory, and which of them a checkpoint rewrites (rule 5)."""
 
 from collections.abc import Mapping
-from typing import Generic
 
 from zkv import limits
+from zkv.core.multiraft.interfaces import StateMachine
 from zkv.core.multiraft.kept_log import KeptLog
 from zkv.core.multiraft.replica_lifecycle import ReplicaLifecycle
-from zkv.core.multiraft.turn_state import M
 from zkv.core.raft.messages import LogBatch, LogItem
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Replica
@@ -18,7 +17,7 @@ from zkv.ids import ReplicaId
 _SPLIT_KEPT_MS = 600_000
 
 
-class LogCache(Generic[M]):
+class LogCache[M: StateMachine]:
     """Bounds the entries in memory for all replicas together, and builds the checkpoints from them.
 
     `kept` gets the entries that leave the memory or the log. `added_bytes` counts all entries that `trim` has seen.

@@ -5,17 +5,17 @@ The coordinator does not know it, because it has no state to report. It would bl
 """
 
 from collections.abc import Iterable
-from typing import Final, Generic
+from typing import Final
 
+from zkv.core.multiraft.interfaces import StateMachine
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
-from zkv.core.multiraft.turn_state import M
 from zkv.ids import ReplicaId
 
 # An empty learner has no rows and no vote. If its leader was only slow, the next message creates it again (rule 22).
 SILENT_MS: Final = 5_000  # an election takes far less
 
 
-class OrphanLearners(Generic[M]):
+class OrphanLearners[M: StateMachine]:
     """The learners without state of one node, and how long each has had no contact with a leader."""
 
     def __init__(self, host: MultiRaft[M]) -> None:

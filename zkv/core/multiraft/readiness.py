@@ -4,7 +4,8 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from zkv import limits
-from zkv.core.multiraft.turn_state import LocalReplica, M
+from zkv.core.multiraft.interfaces import StateMachine
+from zkv.core.multiraft.turn_state import LocalReplica
 from zkv.ids import NodeId, ShardId
 
 STALE_MS: Final = 10_000  # in a ready process, a replica that lacks writes of this age is lagging
@@ -13,7 +14,7 @@ TOLERATED_MS: Final = 5_000  # a ready process stays ready this long after a pro
 Problems = Mapping[ShardId, str]
 
 
-def is_sole_voter(hosted: LocalReplica[M], me: NodeId) -> bool:
+def is_sole_voter[M: StateMachine](hosted: LocalReplica[M], me: NodeId) -> bool:
     """Whether this replica is a voter, and no other voter of its Raft group is on the node `me`.
 
     A second voter would be in a lost data directory. It raises the quorum, and can never vote.
@@ -21,7 +22,7 @@ def is_sole_voter(hosted: LocalReplica[M], me: NodeId) -> bool:
     return [voter.replica for voter in hosted.replica.membership.voters if voter.node == me] == [hosted.replica.id]
 
 
-def is_caught_up(hosted: LocalReplica[M], since_ms: int | None) -> bool:
+def is_caught_up[M: StateMachine](hosted: LocalReplica[M], since_ms: int | None) -> bool:
     """Whether the replica has applied all that was committed at `since_ms`; None: at some time since its start.
 
     A hibernating replica counts as caught up, and so does a leader that has applied the entries of earlier terms and

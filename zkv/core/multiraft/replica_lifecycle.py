@@ -6,12 +6,11 @@ date than the engine, because the split entry is in the log of the replica that 
 """
 
 from collections.abc import Callable
-from typing import Generic
 
 from zkv.core.multiraft.group_commit import GroupCommit
-from zkv.core.multiraft.interfaces import RecoveredReplica
+from zkv.core.multiraft.interfaces import RecoveredReplica, StateMachine
 from zkv.core.multiraft.partial_snapshots import PartialSnapshots
-from zkv.core.multiraft.turn_state import LocalReplica, M, TurnState
+from zkv.core.multiraft.turn_state import LocalReplica, TurnState
 from zkv.core.raft.election import ReplicaOrigin
 from zkv.core.raft.election_gate import ElectionGate
 from zkv.core.raft.messages import Entry, HardState, LogItem, Membership
@@ -29,7 +28,7 @@ FIRST = EntryId(1, 1)  # where a created replica's log starts: above 0, so that 
 INITIAL_HARD_STATE = HardState(FIRST.term, ReplicaId(0))
 
 
-class ReplicaLifecycle(Generic[M]):
+class ReplicaLifecycle[M: StateMachine]:
     """The set of replicas of one process, and the steps that add or remove one.
 
     Invariants:

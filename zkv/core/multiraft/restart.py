@@ -7,9 +7,8 @@ continues with its log, which may contain another split.
 
 from collections.abc import Callable, Container, Iterable, Mapping
 
-from zkv.core.multiraft.interfaces import RecoveredReplica, holds, uncovered_ranges
+from zkv.core.multiraft.interfaces import RecoveredReplica, StateMachine, holds, uncovered_ranges
 from zkv.core.multiraft.replica_lifecycle import FIRST, ReplicaLifecycle
-from zkv.core.multiraft.turn_state import M
 from zkv.core.raft.messages import Entry, EntryKind, LogItem
 from zkv.core.raft.ready import EntryId
 from zkv.core.shard import records
@@ -23,7 +22,9 @@ class LostStateError(Exception):
     """The data directory lacks state that its replicas acknowledged: they must not vote or acknowledge (rule 1)."""
 
 
-def load_replicas(lifecycle: ReplicaLifecycle[M], recovered: Mapping[ReplicaId, RecoveredReplica]) -> None:
+def load_replicas[M: StateMachine](
+    lifecycle: ReplicaLifecycle[M], recovered: Mapping[ReplicaId, RecoveredReplica]
+) -> None:
     """Load all replicas from the engine and the `recovered` log, and complete what a crash has interrupted.
 
     That includes deleting the logs and rows that no replica owns. Raises LostStateError if acknowledged state is lost.
@@ -59,7 +60,7 @@ def load_replicas(lifecycle: ReplicaLifecycle[M], recovered: Mapping[ReplicaId, 
             effects.delete_later.append((start, end))
 
 
-def resume_split_child(lifecycle: ReplicaLifecycle[M], shard: ShardId) -> None:
+def resume_split_child[M: StateMachine](lifecycle: ReplicaLifecycle[M], shard: ShardId) -> None:
     """Start the new shard's replica from its recovered log after the next log flush.
 
     The caller has just applied the split again, after a restart.
@@ -99,7 +100,9 @@ def find_split_children(
     return found
 
 
-def _find_pending_splits(lifecycle: ReplicaLifecycle[M], recovered: Mapping[ReplicaId, RecoveredReplica]) -> None:
+def _find_pending_splits[M: StateMachine](
+    lifecycle: ReplicaLifecycle[M], recovered: Mapping[ReplicaId, RecoveredReplica]
+) -> None:
     replicas = [hosted.replica for hosted in lifecycle.hosted.values() if hosted.damaged is None]
     logs = [(replica.suffix(replica.applied), replica.committed) for replica in replicas]
     children = find_split_children(logs, recovered, lifecycle.hosted, lifecycle.is_tombstoned)
@@ -107,7 +110,7 @@ def _find_pending_splits(lifecycle: ReplicaLifecycle[M], recovered: Mapping[Repl
     lifecycle.creating.update(replica for replica, _ in children.values())
 
 
-def _resume(
+def _resume[M: StateMachine](
     lifecycle: ReplicaLifecycle[M],
     replica: ReplicaId,
     descriptor: records.ReplicaRecord,
@@ -139,7 +142,7 @@ def _resume(
     lifecycle.add_replica(replica, descriptor, log.hard_state, start, entries, max(log.commit, point.index))
 
 
-def _delete_log(lifecycle: ReplicaLifecycle[M], replica: ReplicaId, log: RecoveredReplica) -> None:
+def _delete_log[M: StateMachine](lifecycle: ReplicaLifecycle[M], replica: ReplicaId, log: RecoveredReplica) -> None:
     """Delete the log of a replica without rows: it is tombstoned, or a learner that never got its snapshot.
 
     Raise LostStateError for any other replica, because the engine has lost its rows.

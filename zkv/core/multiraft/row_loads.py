@@ -11,7 +11,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
-from zkv.core.multiraft.turn_state import LocalReplica, M
+from zkv.core.multiraft.interfaces import StateMachine
+from zkv.core.multiraft.turn_state import LocalReplica
 from zkv.core.raft.messages import Entry
 from zkv.ids import ShardId
 
@@ -83,14 +84,16 @@ class RowLoads:
         while self.loader is not None and (ticket := self.loader.next_finished()):
             self.waiting.pop(ticket)()
 
-    def may_delay(self, hosted: LocalReplica[M]) -> bool:
+    def may_delay[M: StateMachine](self, hosted: LocalReplica[M]) -> bool:
         """Whether the replica's unapplied entries read so many rows that they need `applicable_index`."""
         log = hosted.replica.log
         if log.bytes_after(log.applied) <= self.inline_keys * _KEY_BYTES_MIN:
             return False
         return len(self._next_keys(hosted, log.applied, log.last_index)[0]) > self.inline_keys
 
-    def applicable_index(self, hosted: LocalReplica[M], activate: Callable[[LocalReplica[M]], object]) -> int:
+    def applicable_index[M: StateMachine](
+        self, hosted: LocalReplica[M], activate: Callable[[LocalReplica[M]], object]
+    ) -> int:
         """Return the index up to which the replica may apply its entries now, and load the rows of the next ones.
 
         `activate` is called when that load has ended. Its entries then wait for no other load. Large entries also wait
@@ -126,13 +129,13 @@ class RowLoads:
             index += 1
         return index
 
-    def _park(
+    def _park[M: StateMachine](
         self, ticket: int, hosted: LocalReplica[M], loaded_to: int, activate: Callable[[LocalReplica[M]], object]
     ) -> None:
         hosted.is_loading = True
         self.waiting[ticket] = partial(_entries_loaded, hosted, loaded_to, activate)
 
-    def _next_keys(self, hosted: LocalReplica[M], after: int, until: int) -> tuple[list[bytes], int]:
+    def _next_keys[M: StateMachine](self, hosted: LocalReplica[M], after: int, until: int) -> tuple[list[bytes], int]:
         """Return the keys for one load from the entries with after < index <= until, and the last index covered."""
         keys: list[bytes] = []
         for entry in hosted.replica.log.slice(after, until):
@@ -142,7 +145,9 @@ class RowLoads:
         return keys, until
 
 
-def _entries_loaded(hosted: LocalReplica[M], last: int, activate: Callable[[LocalReplica[M]], object]) -> None:
+def _entries_loaded[M: StateMachine](
+    hosted: LocalReplica[M], last: int, activate: Callable[[LocalReplica[M]], object]
+) -> None:
     hosted.is_loading, hosted.loaded_to = False, last
     if not hosted.installing and not hosted.destroyed:
         activate(hosted)

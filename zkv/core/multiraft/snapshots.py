@@ -6,13 +6,13 @@ log. So the last shard waits longer for its copy.
 
 from collections import Counter
 from collections.abc import Callable, Iterable
-from typing import Final, Generic
+from typing import Final
 
 from zkv import limits
 from zkv.core.multiraft.damaged_replicas import create_skipped_child
+from zkv.core.multiraft.interfaces import StateMachine
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.multiraft.replica_lifecycle import FIRST
-from zkv.core.multiraft.turn_state import M
 from zkv.core.raft.membership import find
 from zkv.core.raft.messages import Member
 from zkv.core.raft.ready import EntryId
@@ -49,7 +49,7 @@ _SPLIT_APPLY_MS: Final = 1_000  # how long a voter of a new shard may take to ap
 _Pair = tuple[ReplicaId, ReplicaId]  # the sending replica and the receiving one
 
 
-class SnapshotStreams(Generic[M]):
+class SnapshotStreams[M: StateMachine]:
     """Sends and receives the snapshots of all replicas of one process.
 
     A snapshot must show one applied index. So `begin`, which opens new streams, must run when the engine contains
@@ -461,7 +461,7 @@ class SnapshotStreams(Generic[M]):
         self._host.effects.bulk.setdefault((member.node, member.incarnation), []).append(message)
 
 
-def _may_apply_split(hosted: LocalReplica[M], member: Member, now_ms: int) -> bool:
+def _may_apply_split[M: StateMachine](hosted: LocalReplica[M], member: Member, now_ms: int) -> bool:
     """Whether the voter may still create its replica by applying the split. Then it needs no snapshot."""
     replica = hosted.replica
     is_new = replica.start == FIRST and now_ms - hosted.since_ms < _SPLIT_APPLY_MS

@@ -1,7 +1,7 @@
 """The state of the turn that runs: its time, the replicas that it touched, and what the process must do after it."""
 
 from dataclasses import dataclass, field
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from zkv.core.multiraft.interfaces import StateMachine
 from zkv.core.protocol.frames import PeerMessage
@@ -15,10 +15,8 @@ from zkv.ids import NodeId, ReplicaId, ShardId
 
 PeerAddress = tuple[NodeId, int]  # a node, and the incarnation that a message is meant for (rule 1)
 
-M = TypeVar("M", bound=StateMachine)
 
-
-class LocalReplica(Generic[M]):
+class LocalReplica[M: StateMachine]:
     """One replica of this process. `machine` is None while it waits for its first snapshot, or is `damaged`."""
 
     __slots__ = (
@@ -92,7 +90,7 @@ class EffectsStore(Protocol):
         ...
 
 
-class TurnState(Generic[M]):
+class TurnState[M: StateMachine]:
     """What the present turn has touched and led to. One object serves all turns.
 
     `MultiRaft` begins and ends the turns; `ReplicaLifecycle` adds to the effects.

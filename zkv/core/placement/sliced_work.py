@@ -5,17 +5,16 @@ turn in which it begins. In a large one, the map may change meanwhile, so the re
 """
 
 from collections.abc import Callable, Generator, Iterable, Sequence
-from typing import Generic, TypeAlias, TypeVar
+from typing import TypeAlias, TypeVar
 
 from zkv import limits
 
-T = TypeVar("T")
 R = TypeVar("R")
 
 Steps: TypeAlias = Generator[int, None, R]
 
 
-def in_slices(items: Sequence[T], compute: Callable[[Sequence[T]], Iterable[R]]) -> Steps[list[R]]:
+def in_slices[T, R](items: Sequence[T], compute: Callable[[Sequence[T]], Iterable[R]]) -> Steps[list[R]]:
     """Call `compute` on slices of SHARDS_PER_TURN items, yield after each, and return all results in one list."""
     found: list[R] = []
     for first in range(0, len(items), limits.SHARDS_PER_TURN):
@@ -25,7 +24,7 @@ def in_slices(items: Sequence[T], compute: Callable[[Sequence[T]], Iterable[R]])
     return found
 
 
-def at_once(steps: Steps[R]) -> R:
+def at_once[R](steps: Steps[R]) -> R:
     """Run all steps, and return the result."""
     while True:
         try:
@@ -35,7 +34,7 @@ def at_once(steps: Steps[R]) -> R:
             return result
 
 
-class SlicedWork(Generic[R]):
+class SlicedWork[R]:
     """Runs one computation, a limited number of shards in each turn. `steps` is None while there is none."""
 
     def __init__(self) -> None:

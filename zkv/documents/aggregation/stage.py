@@ -8,7 +8,7 @@ among its documents. The Wait bypasses the later stages, and the caller of the c
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from itertools import groupby, islice
-from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
+from typing import Any, Final, NamedTuple, Protocol, cast
 
 from bson import Int64, ObjectId
 
@@ -77,7 +77,6 @@ _SMALL_TYPES: Final = frozenset((type(None), bool, int, float, Int64, ObjectId, 
 _FEW_FIELDS: Final = 100  # a copy of a document with more counts for the process
 _FIELD_BYTES: Final = 7  # of BSON, around a value
 
-T = TypeVar("T")
 Document = dict[str, Any]
 
 
@@ -99,7 +98,7 @@ class Wait:
 Item = Document | Wait
 
 
-def waiting(steps: Steps[T], *, is_of_source: bool = False) -> Generator[Wait, None, T]:
+def waiting[T](steps: Steps[T], *, is_of_source: bool = False) -> Generator[Wait, None, T]:
     """Yield a Wait for the steps, and return their result once the caller of the pipeline has run them."""
     wait = Wait(steps, is_of_source=is_of_source)
     yield wait

@@ -7,14 +7,13 @@ decomposed text, and with the square of the number of accents on one letter.
 import re
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from unicodedata import category, normalize
 
 from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, tick
 
-T = TypeVar("T")
 _SHORT_CHARACTERS: Final = 256  # no such text takes long
 _PIECE_CHARACTERS: Final = 256
 _PAIRS_PER_CHARACTER: Final = 2  # so many pairs of accents take the time of one character
@@ -46,7 +45,7 @@ def require_bounded(text: str) -> None:
     raise CostlyText(f"{what} (ICU_CHARACTERS_MAX); {advice}", Code.ExceededMemoryLimit)
 
 
-def permitting(is_permitted: Callable[[str], bool], compute: Callable[[], T]) -> T:
+def permitting[T](is_permitted: Callable[[str], bool], compute: Callable[[], T]) -> T:
     """Call `compute`, and lift the limit meanwhile for the texts that `is_permitted` accepts."""
     token = _IS_PERMITTED.set(is_permitted)
     try:
@@ -55,7 +54,7 @@ def permitting(is_permitted: Callable[[str], bool], compute: Callable[[], T]) ->
         _IS_PERMITTED.reset(token)
 
 
-def on_indexed_texts(function: Callable[..., T], *arguments: Any) -> T:
+def on_indexed_texts[T](function: Callable[..., T], *arguments: Any) -> T:
     """Call a function without the limit, because its texts are already in an index.
 
     An earlier release may have indexed texts that exceed the limit.

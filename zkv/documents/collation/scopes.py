@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Generator
 from functools import lru_cache, partial
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.documents.collation.folding import fold
 from zkv.documents.collation.options import SIMPLE, Collation
@@ -10,10 +10,8 @@ from zkv.documents.query import Filter
 from zkv.documents.values.collated import FOLD, Fold
 from zkv.errors import ZkvError
 
-T = TypeVar("T")
 
-
-def run_in(collation: Collation | None, function: Callable[..., T], *arguments: Any) -> T:
+def run_in[T](collation: Collation | None, function: Callable[..., T], *arguments: Any) -> T:
     """Return `function(*arguments)`, with strings compared under `collation` during the call. None means by bytes."""
     token = FOLD.set(_fold_of(collation))
     try:
@@ -22,7 +20,7 @@ def run_in(collation: Collation | None, function: Callable[..., T], *arguments: 
         FOLD.reset(token)
 
 
-def function_in(collation: Collation | None, compile: Callable[[], Callable[..., T]]) -> Callable[..., T]:
+def function_in[T](collation: Collation | None, compile: Callable[[], Callable[..., T]]) -> Callable[..., T]:
     """Compile a function under the collation, and bind it to that collation for all later calls."""
     return partial(run_in, collation, run_in(collation, compile))
 
@@ -39,7 +37,7 @@ def is_ambient() -> bool:
     return FOLD.get() is not None
 
 
-def for_each_collation(compile: Callable[[], T]) -> Callable[[], T]:
+def for_each_collation[T](compile: Callable[[], T]) -> Callable[[], T]:
     """Return a function that gives the result of `compile` for the current collation, compiled once for each."""
     compiled = {FOLD.get(): compile()}
 
@@ -51,7 +49,7 @@ def for_each_collation(compile: Callable[[], T]) -> Callable[[], T]:
     return current
 
 
-def following(
+def following[T](
     collation: Callable[[], Collation | None], compile: Callable[[], Callable[[Any], T]]
 ) -> Callable[[Any], T]:
     """Compile a function that runs in the collation which `collation` returns at each call, or in the caller's."""
@@ -63,12 +61,12 @@ def following(
     return lambda value: run_in(own, call, value) if (own := collation()) else call(value)
 
 
-def steps_in(collation: Collation | None, steps: Generator[Any, Any, T]) -> Generator[Any, Any, T]:
+def steps_in[T](collation: Collation | None, steps: Generator[Any, Any, T]) -> Generator[Any, Any, T]:
     """Run a generator under the collation. Whenever it yields, the caller's collation is current again."""
     return steps_through(partial(run_in, collation), steps)
 
 
-def steps_through(call: Callable[..., Any], steps: Generator[Any, Any, T]) -> Generator[Any, Any, T]:
+def steps_through[T](call: Callable[..., Any], steps: Generator[Any, Any, T]) -> Generator[Any, Any, T]:
     """Run a generator, and resume it each time through `call(function, argument)`, which can set a context."""
     resume: Callable[[Any], Any] = steps.send
     given: Any = None

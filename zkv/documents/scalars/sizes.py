@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from bson import Binary, DBRef, Decimal128, Int64, ObjectId, Regex
 
@@ -19,7 +19,6 @@ from zkv.documents.values.order import Verbatim
 from zkv.errors import ZkvError
 from zkv.limits import WORK_BYTES_MAX
 
-T = TypeVar("T")
 VALUE_BYTES: Final = 40  # in memory: a number, and the reference to it
 OBJECT_BYTES: Final = 200  # in memory: a small object
 _TEXT_BYTES: Final = 60  # in memory: a string or a name, without its characters
@@ -111,7 +110,7 @@ def _parts(value: Any) -> Any:
     return value if isinstance(value, list | tuple) else None
 
 
-def check_result(document: T) -> T:
+def check_result[T](document: T) -> T:
     """Return a computed document unchanged. Raises DocumentError if it is too deeply nested or too large.
 
     It is too large if a lower bound of its BSON size exceeds RESULT_BYTES_MAX.
@@ -190,7 +189,7 @@ def _at_most(value: Any, allocated: int) -> int:
     return 0 if type(value) in _ENCODED_BYTES else min(allocated, size_of(value, most_in_memory=allocated).in_memory)
 
 
-def metered(function: Callable[[Any, Any], T], *, is_test: bool = False) -> Callable[[Any, Any], T]:
+def metered[T](function: Callable[[Any, Any], T], *, is_test: bool = False) -> Callable[[Any, Any], T]:
     """Wrap a function so that the memory which it allocates is released from the count when it returns.
 
     Only its result stays counted. Within another evaluation, the result counts for that one. At the top level, it

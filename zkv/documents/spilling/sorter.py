@@ -5,7 +5,7 @@ import sys
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
@@ -14,7 +14,6 @@ from zkv.documents.scalars.sizes import OBJECT_BYTES, Size, size_of
 from zkv.documents.spilling.temporary_files import Disk, Place, SpillFile
 from zkv.limits import WORK_BYTES_MAX
 
-T = TypeVar("T")
 Entry = tuple[Any, int, Any, int, int]  # key, a number that no other entry has, item, bytes in memory, bytes as BSON
 
 _SPARE: Final = 64  # items above `most`, so that few sorts are needed
@@ -74,7 +73,7 @@ def _chunks(entries: Iterable[Entry], chunk_bytes: int) -> Iterator[tuple[list[E
         yield chunk, size
 
 
-class Sorter(Generic[T]):
+class Sorter[T]:
     """Collects items with `add`, and then yields them once in the order of their keys. Equal keys keep their order.
 
     Items stay in memory up to SPILL_BYTES, and are then written to the `disk` as a sorted run. Without a disk, `add`

@@ -6,7 +6,7 @@ need no consistency check. If the snapshot cannot answer, the operation fails.
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from zkv.core.client.request import AdminRequest, Request
 from zkv.core.client.steps import Together
@@ -20,8 +20,6 @@ from zkv.errors import NoSuchTable, SnapshotGone, ZkvError
 if TYPE_CHECKING:
     from zkv.documents.store.document_store import DocumentStore
 
-T = TypeVar("T")
-
 
 class DocumentSnapshot:
     """A snapshot of all documents, which is taken at its first operation.
@@ -34,7 +32,7 @@ class DocumentSnapshot:
         self._is_taken = False
         self._rows: SnapshotRows | None = None  # it stays None if there was no table at the moment of the snapshot
 
-    def within(self, steps: Steps[T]) -> Steps[T]:
+    def within[T](self, steps: Steps[T]) -> Steps[T]:
         """Run a read on the snapshot. Raises DocumentError (SnapshotTooOld) if the nodes no longer have its rows.
 
         Errors of the snapshot bypass the operation, so that it cannot mistake one for an absent collection.

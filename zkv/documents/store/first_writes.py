@@ -6,7 +6,7 @@ so it reads nothing. If it fails, nothing was written, and the caller takes the 
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from zkv.core.client.request import CommitRequest
 from zkv.core.shard.commands import Put, PutIf
@@ -27,7 +27,6 @@ from zkv.documents.store.transactions.assumptions import Assuming
 from zkv.documents.store.transactions.overlay import Rows
 from zkv.errors import ZkvError
 
-T = TypeVar("T")
 DOCUMENTS_MAX: Final = 100  # of a first write; a larger one follows the creation, in commits without locks
 _BYTES_MAX: Final = 512 * 1024  # likewise
 
@@ -57,7 +56,7 @@ class FirstWrite:
             return None
         return self._store.cached(self._namespace)
 
-    def commit_with(
+    def commit_with[T](
         self, write: Callable[[DocumentStore], Steps[T]], *, with_ttl: bool = True
     ) -> Steps[tuple[T] | None]:
         """Create the collection, and run the write in the same commit. Returns None if neither has taken effect.

@@ -1,7 +1,7 @@
 """Reads and changes the records of models in a collection's index row. `zkv.client.models.records` interprets them."""
 
 from collections.abc import Callable, Collection, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.documents.meter import each
 from zkv.documents.store.catalogue.gates import Gate
@@ -11,8 +11,6 @@ from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import ModelRecord, Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.query_execution import Matches, Query
-
-T = TypeVar("T")
 
 
 def behind(gate: Gate, store: DocumentStore) -> DocumentStore:
@@ -40,7 +38,7 @@ def change_records(
             return
 
 
-def first_finding(
+def first_finding[T](
     store: DocumentStore,
     namespace: Namespace,
     filter: Mapping[str, Any],

@@ -1,7 +1,7 @@
 """The modifiers of an update as a tree of field names, and its application to a document."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from bson import DBRef
 
@@ -13,7 +13,6 @@ from zkv.documents.updates.modifiers import Modifier, Obstacle, Situation
 from zkv.documents.updates.paths import Path, array_index, is_array_filter, order_of_fields
 from zkv.documents.values import MISSING
 
-T = TypeVar("T")
 _FEW = 16  # fields; more need ticks
 
 Branch = dict[str, "Branch | Modifier"]
@@ -31,7 +30,7 @@ def build_tree(modifiers: Collection[tuple[Path, Modifier]], conflict: str) -> B
     return _sorted(root)
 
 
-def _paced(items: Collection[T]) -> Iterable[T]:
+def _paced[T](items: Collection[T]) -> Iterable[T]:
     return items if len(items) < _FEW else each(items)
 
 

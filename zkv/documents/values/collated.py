@@ -5,13 +5,12 @@ Code that compiles or evaluates a query uses these functions. Those of `order` i
 
 from collections.abc import Callable, Collection
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkv.documents.meter import each
 from zkv.documents.values import order
 from zkv.documents.values.order import SortKey
 
-T = TypeVar("T")
 Fold = Callable[[Any], Any]  # gives the value with a key in place of each string
 
 FOLD: Final[ContextVar[Fold | None]] = ContextVar("fold", default=None)  # None: strings compare by their bytes
@@ -28,7 +27,7 @@ def sort_keys(values: Collection[Any]) -> tuple[SortKey, ...]:
     return order.sort_keys(_folded(values))
 
 
-def in_order(values: Collection[T], by: Collection[Any], *, reverse: bool = False) -> list[T]:
+def in_order[T](values: Collection[T], by: Collection[Any], *, reverse: bool = False) -> list[T]:
     """Return `values` sorted by the corresponding items of `by`, under the current collation."""
     return order.in_order(values, _folded(by), reverse=reverse)
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from decimal import Decimal
 from enum import Enum
-from typing import Any, Final, TypeGuard, TypeVar
+from typing import Any, Final, TypeGuard
 
 from bson import Binary, Code, DatetimeMS, DBRef, Decimal128, Int64, MaxKey, MinKey, ObjectId, Regex, Timestamp
 from bson.son import SON
@@ -51,7 +51,6 @@ UNDEFINED_TYPE: Final = 6  # of BSON
 POINTER_TYPE: Final = 12
 SYMBOL_TYPE: Final = 14
 
-T = TypeVar("T")
 _KEY_BYTES: Final = 64  # in memory
 _EPOCH = datetime.datetime(1970, 1, 1)
 _REGEX_FLAGS = ((re.I, "i"), (re.L, "l"), (re.M, "m"), (re.S, "s"), (re.U, "u"), (re.X, "x"))
@@ -208,7 +207,7 @@ def sort_keys(values: Collection[Any]) -> tuple[SortKey, ...]:
     return _keys(values, CURRENT.get())
 
 
-def in_order(values: Collection[T], by: Collection[Any], *, reverse: bool = False) -> list[T]:
+def in_order[T](values: Collection[T], by: Collection[Any], *, reverse: bool = False) -> list[T]:
     """Return `values` sorted by the corresponding items of `by`. The sort is stable."""
     meter = CURRENT.get()
     used = meter.used

@@ -7,7 +7,7 @@ Extended JSON, which programs can parse. The page shows `shell_label`, `shell_pr
 import asyncio
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from bson import ObjectId
 from bson.raw_bson import RawBSONDocument
@@ -25,7 +25,6 @@ from zkv.gateway.dashboard.texts import digest_of, line_of, too_large
 from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
 
-T = TypeVar("T")
 _CONVERTER: Final = ThreadPoolExecutor(1, "zkv-console")  # only one, as each thread competes with the loop for the GIL
 _WINDOW: Final = 5_000  # documents that one command of a search without an index reads
 _PREVIEW_BYTES: Final = 4_096  # a larger document is not decoded for a list
@@ -244,7 +243,7 @@ def _id_of(name: str) -> Any:
         raise InvalidRequest("this names no document", advice="use a name or cursor of a list") from error
 
 
-async def _converted(convert: Callable[..., T], *arguments: object) -> T:
+async def _converted[T](convert: Callable[..., T], *arguments: object) -> T:
     """Run `convert`, a conversion between text and BSON, in the console's single thread, and return its result.
 
     The event loop stays free meanwhile.

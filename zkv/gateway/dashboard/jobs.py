@@ -89,7 +89,7 @@ class Jobs:
         """Pause or resume the queue. Raises NotPossible if one of its workers would ignore the pause."""
         await run_async(self._ask, pauses.pause(self._rows) if change.is_paused else pauses.resume(self._rows))
 
-    def _next(self, cursor: str | None, step: Callable[[TaskRows, JobFilter, str | None], _Batch[T]]) -> _Batch[T]:
+    def _next[T](self, cursor: str | None, step: Callable[[TaskRows, JobFilter, str | None], _Batch[T]]) -> _Batch[T]:
         """Run `step` on the next jobs of the tenant, or of the whole queue. Raises NoSuchTenant."""
         if self._tenant is None:
             return (yield from across(self._rows, cursor, lambda part, at: step(part, self._chosen, at)))

@@ -1,7 +1,7 @@
 """Reads the arguments of a request from its URL, headers and body."""
 
 import re
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -9,7 +9,6 @@ from zkv.errors import InvalidRequest
 from zkv.gateway.http import limits
 from zkv.gateway.http.messages import Request
 
-T = TypeVar("T")
 _UNITS_S: Final = {"": 1.0, "ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0}
 _DURATION: Final = re.compile(r"(\d{1,12}(?:\.\d{1,6})?)(|ms|s|m|h|d)")
 _WAIT: Final = re.compile(r"\bwait\s*=\s*(\d{1,6})\b")
@@ -63,12 +62,12 @@ def accepts(request: Request, content_type: str) -> bool:
     return content_type in request.header(b"accept")
 
 
-def decoder(kind: type[T]) -> msgspec.json.Decoder[T]:
+def decoder[T](kind: type[T]) -> msgspec.json.Decoder[T]:
     """Return a reusable JSON decoder that checks a body against the type `kind`, for `from_json`."""
     return msgspec.json.Decoder(kind)
 
 
-def from_json(body: bytes, decoder: msgspec.json.Decoder[T]) -> T:
+def from_json[T](body: bytes, decoder: msgspec.json.Decoder[T]) -> T:
     """Decode a JSON body into the decoder's type. Raises InvalidRequest if it is malformed or does not fit."""
     try:
         return decoder.decode(body)

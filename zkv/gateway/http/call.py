@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from zkv.client.aio import AsyncClient, cache_of
 from zkv.core.access.rules import CLUSTER, Right
@@ -19,7 +19,6 @@ from zkv.gateway.http.messages import Request, Response
 from zkv.gateway.http.reply_budget import Budget, SharedBudget
 from zkv.gateway.http.routes import Needs, Route
 
-T = TypeVar("T")
 Failure = Callable[[ZkvError], Response]
 
 _INCLUDED: Final[dict[Right | Needs | None, tuple[Right, ...]]] = {
@@ -118,7 +117,7 @@ class Call:
         """
         self._own = table
 
-    def submit(
+    def submit[T](
         self, request: KeyRequest[T], convert: Callable[[T], Response | Later], failure: Failure | None = None
     ) -> Answer:
         """Check the right on the request's table and send the request. `convert` makes the response from its result.
@@ -187,7 +186,7 @@ class Call:
             if right not in _INCLUDED.get(self._opened.get(table), ()) and not (table and table == self._own):
                 raise AccessDeniedError(f"{self.route.name} has not opened table {table!r} with the right {right}")
 
-    def _confirmed(self, convert: Callable[[T], Response | Later], result: T) -> Response | Later:
+    def _confirmed[T](self, convert: Callable[[T], Response | Later], result: T) -> Response | Later:
         try:
             self.confirm()
         except ZkvError as error:

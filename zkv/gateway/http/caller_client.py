@@ -4,7 +4,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkv.client.aio import AsyncClient
 from zkv.core.access.rules import CLUSTER, Right
@@ -21,7 +21,6 @@ from zkv.gateway.http import limits
 from zkv.gateway.http.reply_budget import Budget
 from zkv.limits import VALUE_BYTES_MAX
 
-T = TypeVar("T")
 Use = tuple[Right, str]  # a right, and the table on which it is needed
 _LEAST_S: Final = 0.001
 _FIRST_READS: Final = 32  # this many reads can be in flight until the size of a value is known
@@ -85,7 +84,7 @@ class CallerClient(AsyncClient):
         self._sent_keys = 0
         self._largest = -1  # the size of the largest value so far; -1 until a result has arrived
 
-    def ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> "asyncio.Future[T]":
+    def ask[T](self, request: Request[T], *, timeout_s: Duration | None = None) -> "asyncio.Future[T]":
         """Check the user's rights, send the request, and return its future. A refusal fails that future.
 
         A read is queued while too many other reads are in flight.
@@ -126,7 +125,7 @@ class CallerClient(AsyncClient):
         fitting = _FIRST_READS if self._largest < 0 else _IN_FLIGHT_BYTES // (self._largest or 1)
         return not self._sent or self._sent_keys + _key_count(request) <= min(fitting, limits.READS_IN_FLIGHT)
 
-    def _send(self, request: Request[T], timeout_s: float | None, result: "asyncio.Future[T]") -> None:
+    def _send[T](self, request: Request[T], timeout_s: float | None, result: "asyncio.Future[T]") -> None:
         sent = self._client.ask(request, timeout_s=timeout_s)
         self._sent[sent] = count = _key_count(request)
         self._sent_keys += count
@@ -185,7 +184,7 @@ def _key_count(request: Request[object]) -> int:
     return len(request.items) if isinstance(request, KeyRequest) and request.kind == READ else 1
 
 
-def _failed(future: "asyncio.Future[T]", error: BaseException) -> "asyncio.Future[T]":
+def _failed[T](future: "asyncio.Future[T]", error: BaseException) -> "asyncio.Future[T]":
     future.set_exception(error)
     future.exception()  # a caller that stops at the first error leaves no line in the log for the others
     return future

@@ -1,14 +1,11 @@
 """Rows and operations as JSON. Bytes that are no UTF-8 are in `key_base64` and `value_base64`, as in exported files."""
 
-from typing import TypeVar
-
 import msgspec
 
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.errors import InvalidRequest, TooLarge
 from zkv.gateway.http.reply_budget import Budget
 
-T = TypeVar("T")
 Row = dict[str, object]
 _encode = msgspec.json.Encoder().encode
 

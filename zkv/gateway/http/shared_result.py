@@ -2,12 +2,9 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class SharedResult(Generic[T]):
+class SharedResult[T]:
     """Caches the result of `read` for `age_s` from the start of the call, so that many callers cost one read."""
 
     def __init__(self, read: Callable[[], Awaitable[T]], age_s: float) -> None:
@@ -29,7 +26,7 @@ class SharedResult(Generic[T]):
         return await asyncio.shield(self._result)
 
 
-def _retrieve_exception(result: "asyncio.Future[T]") -> None:
+def _retrieve_exception[T](result: "asyncio.Future[T]") -> None:
     """Mark the future's error as retrieved, so that asyncio does not log it if no caller waits for it."""
     if not result.cancelled():
         result.exception()

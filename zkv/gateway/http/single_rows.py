@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import msgspec
 
@@ -33,7 +33,6 @@ from zkv.gateway.http.rows import Condition, Delete, Increment, Operation, row_o
 from zkv.gateway.http.transactions import PutWithTtl, TransactionBody, run
 from zkv.limits import VALUE_BYTES_MAX
 
-T = TypeVar("T")
 Show = Callable[[VersionedValue | None], Response]
 
 _NOT_PLAIN: Final = TAG_HEADERS | {b"accept", b"prefer"}
@@ -222,7 +221,7 @@ async def _commit_if_met(
     return result.results[0]
 
 
-async def _write_if_met(
+async def _write_if_met[T](
     client: AsyncClient,
     table: str,
     key: bytes,

@@ -5,7 +5,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from bson import Int64
 
@@ -57,7 +57,6 @@ from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.gateway.mongo.transactions import Transactions
 from zkv.net import machine
 
-T = TypeVar("T")
 Reply = dict[str, Any]
 _NO_FIELDS: Final[Mapping[str, Any]] = {}
 _SESSION_BYTES: Final = 16
@@ -429,7 +428,7 @@ class Call:
         value = self.command.get(name)
         return _NO_FIELDS if value is None else self._typed(name, dict, "a document", None)
 
-    def _typed(self, name: str, kind: type[T], what: str, default: T | None) -> T:
+    def _typed[T](self, name: str, kind: type[T], what: str, default: T | None) -> T:
         value = self.command.get(name)
         value = default if value is None else value
         if not isinstance(value, kind):
@@ -476,7 +475,7 @@ class Call:
         self.rights = inner.rights
         return inner
 
-    def run(self, steps: Steps[T]) -> Coroutine[Any, Any, T]:
+    def run[T](self, steps: Steps[T]) -> Coroutine[Any, Any, T]:
         """Run an operation of the store, within the command's transaction or snapshot if it has one.
 
         Raises ZkvError.

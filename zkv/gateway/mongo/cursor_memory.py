@@ -8,7 +8,7 @@ from functools import lru_cache
 from gc import get_referents
 from sys import getsizeof
 from types import CodeType, FunctionType, ModuleType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkv.core.client.changefeeds.changefeed import ChangeBatch
 from zkv.core.client.scan import ScanPage
@@ -20,7 +20,6 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import ZkvError
 
-T = TypeVar("T")
 _SLICE_OBJECTS: Final = 4_000  # objects that are measured in one time slice
 _SMALL_BYTES: Final = 128  # a smaller number or text is counted for each reference to it
 _SCALARS: Final = frozenset({bytes, str, int, float})
@@ -52,7 +51,7 @@ async def footprint(root: object, bytes_max: int) -> tuple[int, int]:
     return size, sum([hold.size for hold in holds])
 
 
-def with_growth(steps: Steps[T]) -> Steps[tuple[T, int]]:
+def with_growth[T](steps: Steps[T]) -> Steps[tuple[T, int]]:
     """Run the steps, and return their result with the number of bytes that they have read or computed.
 
     A cursor grows only by such bytes, so the number tells when to measure it again.

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from math import inf
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from bson import Timestamp
 
@@ -18,12 +18,11 @@ from zkv.gateway.mongo.rights import Rights
 from zkv.gateway.workers.links import Workers
 from zkv.net import machine
 
-C = TypeVar("C")
 _GROWTH_FACTOR: Final = 8  # of the bytes that a cursor reads, as objects in memory
 
 
 @dataclass(slots=True)
-class OpenCursor(Generic[C]):
+class OpenCursor[C]:
     """A cursor of the document store, with what the gateway must remember between two batches.
 
     Fields:
@@ -52,7 +51,7 @@ class OpenCursor(Generic[C]):
     charge: Charge = field(default_factory=Charge)
 
 
-class Cursors(Generic[C]):
+class Cursors[C]:
     """The open cursors of all connections, by id.
 
     Invariants:

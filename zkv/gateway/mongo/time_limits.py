@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.client.aio import AsyncClient
 from zkv.client.documents.async_metering import run_metered
@@ -14,7 +14,6 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.errors import Timeout, Unavailable
 from zkv.gateway.mongo import limits
 
-T = TypeVar("T")
 _EARLY_S = 0.01  # the timer of a request counts whole milliseconds
 
 
@@ -51,7 +50,7 @@ class Allowance:
         return left_s
 
 
-def run_steps(
+def run_steps[T](
     client: AsyncClient, steps: Steps[T], allowance: Allowance, before_request: Callable[[Any], None] | None = None
 ) -> Coroutine[Any, Any, T]:
     """Send each request that the operation yields to the cluster, and return the operation's result.

@@ -6,15 +6,13 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from typing import Self, TypeVar
+from typing import Self
 
 import msgspec
 
 from zkv.errors import Unavailable
 from zkv.lab.bench.plan import Outcome, Plan
 from zkv.lab.bench.recorder import LatencyRecorder
-
-_T = TypeVar("_T")
 
 
 class Worker:
@@ -39,7 +37,7 @@ class Worker:
             self._process.stdin.write(msgspec.json.encode(message) + b"\n")
             self._process.stdin.flush()
 
-    def receive(self, kind: type[_T]) -> _T:
+    def receive[T](self, kind: type[T]) -> T:
         """Wait for the next line, and decode its JSON as `kind`. Raises Unavailable if the process has ended."""
         assert self._process.stdout is not None
         line = self._process.stdout.readline()
@@ -66,7 +64,9 @@ def begin_together(workers: Sequence[Worker], warmup_s: float, seconds: float) -
     return begin
 
 
-def drive(module: str, tasks: Sequence[object], plan: Plan, sample: Callable[[], _T]) -> tuple[list[Outcome], list[_T]]:
+def drive[T](
+    module: str, tasks: Sequence[object], plan: Plan, sample: Callable[[], T]
+) -> tuple[list[Outcome], list[T]]:
     """Run a load process for each task. Return their outcomes, and samples from the start and end of the measurement.
 
     Raises Unavailable if a process exits.
@@ -82,7 +82,7 @@ def drive(module: str, tasks: Sequence[object], plan: Plan, sample: Callable[[],
         return [worker.receive(Outcome) for worker in workers], samples
 
 
-def argument(kind: type[_T]) -> _T:
+def argument[T](kind: type[T]) -> T:
     """Return the argument with which the parent has started this process."""
     return msgspec.json.decode(sys.argv[1], type=kind)
 

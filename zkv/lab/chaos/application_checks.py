@@ -6,7 +6,6 @@ sent, and ends after the last reply.
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -37,7 +36,6 @@ class Statement(msgspec.Struct, frozen=True, tag=True):
 
 
 Record = Transfer | Statement | Hold | ExpiringRow
-R = TypeVar("R", Transfer, Statement, Hold, ExpiringRow)
 
 
 def check_applications(records: Sequence[Record]) -> tuple[Verdict, ...]:
@@ -65,7 +63,7 @@ def outcomes(records: Iterable[Record]) -> dict[str, dict[str, int]]:
     return {kind: dict(counted) for kind, counted in counts.items() if counted}
 
 
-def _of_type(records: Iterable[Record], kind: type[R]) -> list[R]:
+def _of_type[R: (Transfer, Statement, Hold, ExpiringRow)](records: Iterable[Record], kind: type[R]) -> list[R]:
     return [record for record in records if isinstance(record, kind)]
 
 

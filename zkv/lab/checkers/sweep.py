@@ -4,12 +4,9 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
 from itertools import accumulate
 from operator import itemgetter
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class Timeline(Generic[T]):
+class Timeline[T]:
     """Hands out facts in the order of the times from which they hold. Each fact is returned once."""
 
     def __init__(self, facts: Iterable[tuple[int, T]]) -> None:
@@ -25,7 +22,7 @@ class Timeline(Generic[T]):
         return [fact for _, fact in reversed(self._left)]
 
 
-class Running(Generic[T]):
+class Running[T]:
     """The running sum or maximum of values that each have a time. It can be queried for any time."""
 
     def __init__(self, facts: Iterable[tuple[int, T]], combine: Callable[[T, T], T], initial: T) -> None:

@@ -9,11 +9,9 @@ import threading
 import time
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
-
-T = TypeVar("T")
 
 _REPLY_BYTES_MAX: Final = 1 << 20
 _REDIRECTS_MAX: Final = 5
@@ -44,7 +42,7 @@ class Reply(NamedTuple):
     location: str
     body: bytes
 
-    def parse(self, form: type[T], status: int = 200) -> T:
+    def parse[T](self, form: type[T], status: int = 200) -> T:
         """Return the JSON body. Raises StepFailed unless the reply has this form and status."""
         text = self.body.decode(errors="replace").strip()
         quoted = "an HTML page" if text.startswith("<") else repr(text[:_QUOTED_CHARACTERS])

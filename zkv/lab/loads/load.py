@@ -6,13 +6,12 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from random import Random
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from zkv.errors import Effect, ZkvError
 from zkv.lab.checkers.history import ENDLESS_NS
 from zkv.lab.loads.driver import Driver, Refused, Unanswered
 
-T = TypeVar("T")
 Step = Callable[[], Awaitable[None]]
 PATIENT_S: Final = 20.0  # the timeout of a client that waits for each reply
 _SPREAD_S: Final = 0.002
@@ -176,7 +175,7 @@ def expect(found: object, wanted: object, what: object) -> None:
         raise WrongReply(f"{what} returned {found!r}, not {wanted!r}")
 
 
-async def persist(call: Callable[[], Awaitable[T]]) -> T:
+async def persist[T](call: Callable[[], Awaitable[T]]) -> T:
     """Return the call's result, repeating it after Unanswered or ZkvError. Raises WrongReply after 90 seconds."""
     loop = asyncio.get_running_loop()
     end_s = loop.time() + _PERSIST_S

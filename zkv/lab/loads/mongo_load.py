@@ -2,14 +2,12 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from bson import Int64
 
 from zkv.lab.loads.driver import DATABASE, Document, MongoSession, Unanswered
 from zkv.lab.loads.load import Load
-
-T = TypeVar("T")
 
 
 class MongoLoad(Load):
@@ -48,7 +46,7 @@ class MongoLoad(Load):
         async with self.session() as session:
             return await all_of(session, await session.command(command))
 
-    async def transact(self, run: Callable[[MongoSession], Awaitable[T]], repetitions: int = 0) -> T:
+    async def transact[T](self, run: Callable[[MongoSession], Awaitable[T]], repetitions: int = 0) -> T:
         """Call `run` in a transaction at a random gateway, commit, and return its result.
 
         After a write conflict, the transaction is repeated up to `repetitions` times in the same session. If `run` gets
@@ -58,7 +56,7 @@ class MongoLoad(Load):
             return await _repeated(session, run, repetitions)
 
 
-async def _repeated(session: MongoSession, run: Callable[[MongoSession], Awaitable[T]], repetitions: int) -> T:
+async def _repeated[T](session: MongoSession, run: Callable[[MongoSession], Awaitable[T]], repetitions: int) -> T:
     for _ in range(repetitions):
         try:
             return await _attempt(session, run)
@@ -68,7 +66,7 @@ async def _repeated(session: MongoSession, run: Callable[[MongoSession], Awaitab
     return await _attempt(session, run)
 
 
-async def _attempt(session: MongoSession, run: Callable[[MongoSession], Awaitable[T]]) -> T:
+async def _attempt[T](session: MongoSession, run: Callable[[MongoSession], Awaitable[T]]) -> T:
     await session.begin()
     try:
         result = await run(session)

@@ -6,7 +6,6 @@ Shrinking is as deterministic as the runs. The result is a plan, which can be re
 
 import re
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -16,8 +15,6 @@ from zkv.lab.sim.report import Report
 from zkv.lab.sim.run import simulate
 
 _COMPARED_CHARACTERS = 40  # so much of a failure's text is enough to identify the invariant
-
-T = TypeVar("T")
 
 
 class Shrinking:
@@ -63,7 +60,7 @@ class Shrinking:
                 most = fewer
                 self._report_line(f"at most {most} operations of each client")
 
-    def _fewer(self, items: Sequence[T], plan_with: Callable[[Sequence[T]], Plan], what: str) -> None:
+    def _fewer[T](self, items: Sequence[T], plan_with: Callable[[Sequence[T]], Plan], what: str) -> None:
         """Remove as many of `items` as possible while the run still fails. Each pass tries chunks of half the size."""
         kept, size = list(items), len(items)
         while size:
@@ -86,7 +83,7 @@ class Shrinking:
         return fails
 
 
-def _others(items: Sequence[T], kept: Sequence[T]) -> tuple[T, ...]:
+def _others[T](items: Sequence[T], kept: Sequence[T]) -> tuple[T, ...]:
     return tuple(item for item in items if item not in kept)
 
 

@@ -4,7 +4,7 @@ import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import unquote
 
 import pymongo
@@ -23,7 +23,6 @@ from zkv.documents.store.layout.exact_bson import only_id
 from zkv.errors import AccessDeniedError, HistoryGone, InvalidRequest, NotPossible, Unavailable, ZkvError
 from zkv.moving.mongo.source import VIEW, Changed, Changes, CollectionGone, Definition, Id, definition_of
 
-T = TypeVar("T")
 _RAW: Final = CodecOptions(RawBSONDocument, datetime_conversion=DatetimeConversion.DATETIME_AUTO)
 _INTERNAL: Final = ("admin", "config", "local")
 _PAGE_DOCUMENTS: Final = 1_000
@@ -272,7 +271,7 @@ def _cursor(database: Database[RawBSONDocument], command: Document) -> CommandCu
     return _repeated(lambda: database.cursor_command(command, codec_options=_RAW))
 
 
-def _repeated(read: Callable[[], T]) -> T:
+def _repeated[T](read: Callable[[], T]) -> T:
     """Call `read`, and once more after a connection failure, because pymongo does not retry generic commands.
 
     After a failover, the second attempt waits for the new primary.

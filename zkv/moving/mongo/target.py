@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from hashlib import blake2b
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.types import shown
@@ -16,7 +16,6 @@ from zkv.documents.store.layout.id_field import encoded_id
 from zkv.documents.store.layout.requests import Steps
 from zkv.moving.mongo.source import VIEW, Definition, Id, definition_of
 
-T = TypeVar("T")
 Refusals = dict[Id, str]  # with the reason
 SHARED_ID: Final = "several documents of the source have this _id"  # each shard of MongoDB can have one
 _PAGE_DOCUMENTS: Final = 1_000
@@ -25,7 +24,7 @@ _PAGE_DOCUMENTS: Final = 1_000
 class RunSteps(Protocol):
     """A function that runs the steps of a DocumentStore operation against the cluster, and returns their result."""
 
-    def __call__(self, steps: Steps[T], /) -> T: ...
+    def __call__[T](self, steps: Steps[T], /) -> T: ...
 
 
 class Target:

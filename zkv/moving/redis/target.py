@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequen
 from functools import partial
 from itertools import count
 from math import inf
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import hiredis
 
@@ -42,7 +42,6 @@ from zkv.moving.redis.comparison import library_name
 from zkv.moving.redis.stored_keys import read_records
 from zkv.moving.saved_state import StateRows
 
-T = TypeVar("T")
 COMMIT_BYTES = 2 * 1024 * 1024  # a larger collection is built under another name, and then renamed
 _COMMIT_KEYS: Final = 499  # each has a check and a write, and with the check of the lock they fit one batch
 _COMMITS_MAX: Final = 4  # at the same time
@@ -107,10 +106,10 @@ class Target:
         self._wait(self._loop.shutdown_asyncgens())
         self._loop.close()
 
-    def _wait(self, work: Awaitable[T]) -> T:
+    def _wait[T](self, work: Awaitable[T]) -> T:
         return self._loop.run_until_complete(work)
 
-    async def _repeated(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def _repeated[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Repeat work after temporary errors, until the import's timeout.
 
         The gateway's requests have a much shorter time limit, and all work of an import can safely be done twice.
@@ -273,7 +272,7 @@ def _size(content: Content | None) -> int:
     return sum([len(r.encode_page(some)) if len(some) < _FEW_ITEMS else item_bytes(some) for some in content.lists])
 
 
-def _groups(items: Sequence[T], size_of: Callable[[T], int], count_max: int) -> Iterator[tuple[Sequence[T], int]]:
+def _groups[T](items: Sequence[T], size_of: Callable[[T], int], count_max: int) -> Iterator[tuple[Sequence[T], int]]:
     """Divide items into runs for one commit each, with their size. Only a single item can exceed COMMIT_BYTES."""
     start = total = 0
     for at, size in enumerate(map(size_of, items)):

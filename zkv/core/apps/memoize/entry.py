@@ -16,7 +16,7 @@ import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from math import inf
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from zkv import limits
 from zkv.core.apps.memoize.groupings import Grouping, Groupings, agreed_grouping, sweep
@@ -52,7 +52,6 @@ from zkv.errors import (
     ZkvError,
 )
 
-T = TypeVar("T")
 CLAIM: Final = b"?"  # the first byte of a row; the stamp, the owner and the label follow
 _RESULT: Final = b"="  # it lies between the stamp and label, and the encoded result
 _HEAD: Final = re.compile(rb"(?:#[0-9a-f]{24})*(~[0-9a-f]{24})=")  # of a result: its stamp and its label
@@ -65,7 +64,7 @@ _LEASE_S_MAX: Final = 86_400
 _WAIT_S_MAX: Final = 10.0  # of one request; the read that follows shows whether the shard answers
 
 
-class Hit(NamedTuple, Generic[T]):
+class Hit[T](NamedTuple):
     """A stored result, which can be None."""
 
     value: T
@@ -82,7 +81,7 @@ class MemoPolicy:
         self.wait_s = inf if wait_s is None else seconds(wait_s, "wait_s")
 
 
-def hit_in(codec: TableCodec[T], key: bytes, row: bytes | None, stamp: bytes, label: bytes) -> Hit[T] | None:
+def hit_in[T](codec: TableCodec[T], key: bytes, row: bytes | None, stamp: bytes, label: bytes) -> Hit[T] | None:
     """Return the result in a row, or None. One that the codec cannot decode, as after a change of its type, is none."""
     if row is not None and row.startswith(head := stamp + label + _RESULT):
         with suppress(CodecError):
@@ -107,7 +106,7 @@ def is_taken(row: bytes, label: bytes) -> bool:
     return label_in(row) not in (None, label, label.translate(_COMPLEMENT)) or is_token(row)
 
 
-class MemoEntry(LockState, Generic[T]):
+class MemoEntry[T](LockState):
     """One call that has found no result. It runs `find`. Without a hit, it computes, runs `store`, and then `leave`.
 
     If `find` sets `is_taken`, the call begins again with its second row. Otherwise, a computation that has used the

@@ -19,7 +19,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from itertools import zip_longest
 from math import inf
-from typing import TypeVar
 
 from zkv import limits
 from zkv.core.apps.memoize.entry import CLAIM, Hit, MemoEntry, MemoPolicy, hit_in, label_in
@@ -32,10 +31,8 @@ from zkv.core.client.tables import TableCodec
 from zkv.core.shard.key_layout import Row, unpack_row_with_ttl
 from zkv.errors import ConditionFailed, ZkvError
 
-T = TypeVar("T")
 
-
-def current_hit(codec: TableCodec[T], keys: Keys, rows: StoredRows, label: bytes) -> Hit[T] | None:
+def current_hit[T](codec: TableCodec[T], keys: Keys, rows: StoredRows, label: bytes) -> Hit[T] | None:
     """Return the call's result if its stamp is that of the generations and it is not derived, or else None."""
     if (stamp := stamp_in(keys, rows)) is None or (stored := rows[keys[0]]) is None:
         return None
@@ -69,7 +66,7 @@ class _Generation:
     replaces: int | None = None  # the version of a claim under its key
 
 
-class GroupedEntry(MemoEntry[T]):
+class GroupedEntry[T](MemoEntry[T]):
     """A `MemoEntry` with any number of generations. `rows` is what this call has read with `read_rows`.
 
     `taken` is the call's own row, if it uses its second one. It lets that row expire, and can then have it back.

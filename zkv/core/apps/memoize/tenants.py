@@ -7,7 +7,6 @@ deleted together with the tenant row (rule 109). Claims and generations hold no 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 from zkv.core.apps.memoize.deletion import drop_results
 from zkv.core.apps.memoize.groupings import Groupings, sweep
@@ -22,8 +21,6 @@ from zkv.core.formats import apps, tenants
 from zkv.core.shard.commands import Delete
 from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.errors import Conflict, NoSuchTenant
-
-T = TypeVar("T")
 
 
 class TenantResults:
@@ -108,7 +105,7 @@ class TenantResults:
     def _deletions(self, found: Found, keys: Keys) -> Sequence[Delete]:
         return [Delete(self.key(found, key)) for key in keys]
 
-    def _between_reads(self, write: Callable[[Found], Steps[T]]) -> Steps[T]:
+    def _between_reads[T](self, write: Callable[[Found], Steps[T]]) -> Steps[T]:
         """Run writes without a condition, which unlike a commit wait for the locks of transactions.
 
         If the tenant ends meanwhile, they are below an id that no reader confirms any more, and the caller learns it.

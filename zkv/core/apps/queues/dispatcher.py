@@ -7,7 +7,6 @@ next block at random. Tasks and plain queues use the same batches.
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Generic, TypeVar
 
 from zkv.core.apps.queues.endings import Ending
 from zkv.core.apps.queues.source import JOBS_MAX, Ended, Exchanged, Plan, Report, Source
@@ -15,10 +14,8 @@ from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.steps import Steps
 from zkv.errors import OutOfDiskSpace, QuotaExceeded, ZkvError
 
-J = TypeVar("J")
 
-
-class Dispatcher(Generic[J]):
+class Dispatcher[J]:
     """The queues of one worker, in their order of priority.
 
     The caller runs `exchange` while `has_work`, and starts the `watches` after each. Then it waits until a job ends or
@@ -111,7 +108,7 @@ class Dispatcher(Generic[J]):
             yield from source.close()
 
 
-def _commit(source: Source[J], plan: Plan, out: Exchanged[J]) -> Steps[None]:
+def _commit[J](source: Source[J], plan: Plan, out: Exchanged[J]) -> Steps[None]:
     try:
         yield from concurrently(plan.commits)
     except ZkvError as error:

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from zkv import limits
 from zkv.core.apps.queues.claims import Claims
@@ -33,7 +33,6 @@ from zkv.errors import (
     ZkvError,
 )
 
-T = TypeVar("T")
 _ID_BYTES: Final = 12
 _OUTAGE_PAUSE_S: Final = 0.5
 
@@ -56,7 +55,7 @@ def counts_of(*, ready: int, timed: int, due: int, held: int, leases: int, dead:
 
 
 @dataclass(frozen=True)
-class DeadLetter(Generic[T]):
+class DeadLetter[T]:
     """A job that is not tried again: its `id`, the number of its `attempts`, and the `error` of the last one.
 
     `failed_at` is its time in seconds since 1970, and `traceback` the end of the error's traceback. They are None and
@@ -79,7 +78,7 @@ class DeadLetter(Generic[T]):
         return self._codec.decode(self._key, self._data)
 
 
-class WorkQueue(Generic[T]):
+class WorkQueue[T]:
     """One handle of a queue. Its first operation creates the table, or checks it. `app`: see `QueueRows`."""
 
     def __init__(

@@ -3,7 +3,7 @@
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from math import inf
-from typing import Final, Generic, NamedTuple, Protocol, TypeAlias, TypeVar
+from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from zkv.core.apps.queues.claims import wait_in_line
 from zkv.core.apps.queues.endings import Ending, Way
@@ -25,7 +25,7 @@ OUTAGE_PAUSE_S: Final = 0.5
 _SHARED_RESULT_BYTES: Final = 16 * 1024  # a job with a longer result is acknowledged in a batch of its own
 
 
-class Exchanged(NamedTuple, Generic[J]):
+class Exchanged[J](NamedTuple):
     """The `jobs` that an exchange has claimed, those whose endings were `lost`, and `errors` by the name of a queue."""
 
     jobs: list[J]
@@ -43,7 +43,7 @@ class Plan(NamedTuple):
 Parts: TypeAlias = dict["Source[J]", Exchanged[J]]
 
 
-class Turns(Protocol[J]):
+class Turns[J](Protocol):
     """Plans the exchange for several sources that have the jobs of one queue. `first` stands for all of them."""
 
     @property
@@ -60,7 +60,7 @@ class Turns(Protocol[J]):
         """Note that a job has freed its slot."""
 
 
-class Ended(NamedTuple, Generic[J]):
+class Ended[J](NamedTuple):
     """An ending that is not stored yet. If it `was_sent`, it can have taken effect without a reply."""
 
     job: J
@@ -74,7 +74,7 @@ class Ended(NamedTuple, Generic[J]):
         return self.ending.way is Way.DONE and is_small and not self.was_sent
 
 
-class Source(ABC, Generic[J]):
+class Source[J](ABC):
     """What plain queues and queues of tasks share. Only `watch` and `upkeep` run beside an exchange.
 
     While the source `is_drained`, its last look has found no job, and the worker reads nothing until `watch` returns.

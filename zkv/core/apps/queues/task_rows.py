@@ -5,7 +5,7 @@ can let a job of a subqueue start gives that subqueue a wakeup.
 """
 
 from collections.abc import Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -21,7 +21,6 @@ from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, Put
 from zkv.core.shard.commands import Delete, Increment, Put
 from zkv.errors import CodecError
 
-T = TypeVar("T")
 FRONT: Final = bytes(8)  # in place of a version
 
 
@@ -74,7 +73,7 @@ class TaskRows(QueueRows):
         """The records of all subqueues of a task. In a partition, the ID of a tenant precedes the `tag`."""
         return self._span(tasks.SUBQUEUES + tag.encode())
 
-    def decode(self, key: bytes, value: bytes, kind: type[T]) -> T:
+    def decode[T](self, key: bytes, value: bytes, kind: type[T]) -> T:
         """Decode a row that is no record. Raises CodecError if another program has written it."""
         try:
             return msgspec.msgpack.decode(value, type=kind)

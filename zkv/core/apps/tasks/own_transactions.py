@@ -1,18 +1,17 @@
 """Runs a plain call that needs several reads and writes as a transaction of its own."""
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from zkv.core.client.steps import Pause, Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import Conflict, ZkvError
 
-T = TypeVar("T")
 _ATTEMPTS_MAX: Final = 100
 _CONFLICT_PAUSE_S: Final = 0.001  # times the number of the attempt
 
 
-def in_own_transaction(call: Callable[[TransactionBuffer], Steps[T]]) -> Steps[T]:
+def in_own_transaction[T](call: Callable[[TransactionBuffer], Steps[T]]) -> Steps[T]:
     """Make the call in a new transaction, and commit. Repeat both after a conflict."""
     attempt = 0
     while True:

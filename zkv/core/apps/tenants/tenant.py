@@ -5,7 +5,7 @@ rows, but only as hints. Each operation requires the version of the row, or of a
 """
 
 from collections.abc import Callable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from zkv.core.client import operations as ops
 from zkv.core.client.computation import rely_on_row
@@ -16,7 +16,6 @@ from zkv.core.formats import apps, tenants
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.errors import NoSuchTenant
 
-T = TypeVar("T")
 KNOWN_MAX: Final = 20_000  # tenant rows that one client caches
 
 
@@ -120,7 +119,7 @@ class Tenant:
         self.bind(found.record.id)
         return found
 
-    def run(self, known: KnownTenants, attempt: Callable[[Found], Steps[T]]) -> Steps[T]:
+    def run[T](self, known: KnownTenants, attempt: Callable[[Found], Steps[T]]) -> Steps[T]:
         """Run an operation outside a transaction, from the cached row if there is one. Raises NoSuchTenant.
 
         `attempt` must send the `check` with its requests, and raise Outdated if that fails. It then runs again.

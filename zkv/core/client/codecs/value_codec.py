@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import lru_cache, partial
 from inspect import Parameter
 from types import UnionType
-from typing import Any, Final, Generic, Literal, Protocol, TypeAlias, TypeVar, runtime_checkable
+from typing import Any, Final, Literal, Protocol, TypeAlias, runtime_checkable
 
 import msgspec
 
@@ -16,11 +16,9 @@ from zkv.core.client.codecs.hooks import as_extension, from_extension
 from zkv.core.client.codecs.types import Functions, is_type, json_functions
 from zkv.errors import CodecError, InvalidRequest
 
-T = TypeVar("T")
-
 
 @runtime_checkable
-class Codec(Protocol[T]):
+class Codec[T](Protocol):
     """Converts values to bytes and back. An exception of either method reaches the caller as a CodecError."""
 
     def encode(self, value: T, /) -> bytes:
@@ -37,7 +35,7 @@ class _Refused(ValueError):
     """A built-in codec refuses a value. The message names the type."""
 
 
-class ValueCodec(Generic[T]):
+class ValueCodec[T]:
     """The codec of the values in one table. Its errors name the table and the key."""
 
     def __init__(self, table: str, codec: AnyCodec) -> None:

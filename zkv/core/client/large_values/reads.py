@@ -1,6 +1,6 @@
 """Reads the headers and the pieces of large values."""
 
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from zkv.core.client import operations as ops
 from zkv.core.client.large_values.uploads import PIECES_AT_ONCE
@@ -13,8 +13,6 @@ from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shard.large_values.rows import upload_key
 from zkv.errors import ValueReplaced
 
-R = TypeVar("R", bound=Request[Any])
-
 
 class Header(NamedTuple):
     """A row whose large value is not loaded: `value` is then its header. `ttl_s` is the remaining TTL, or None."""
@@ -24,7 +22,7 @@ class Header(NamedTuple):
     ttl_s: float | None
 
 
-def with_headers(request: R) -> R:
+def with_headers[R: Request[Any]](request: R) -> R:
     """Mark a read: its result has a LargeValue in place of each large value."""
     request.keeps_headers = True
     return request

@@ -5,7 +5,7 @@ Pieces never change, so the result shows the moment at which the headers were re
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from zkv.core.client.attempts import SubRequest
 from zkv.core.client.changefeeds.changefeed import ChangePage
@@ -19,7 +19,6 @@ from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shard.large_values.rows import has_header, value_of
 from zkv.errors import SnapshotGone, Timeout, ValueReplaced, ZkvError
 
-T = TypeVar("T")
 _TRIES: Final = 8
 
 
@@ -62,7 +61,7 @@ def read_snapshot_page(request: PageRequest) -> Steps[EntryPage]:
     return EntryPage(tuple(entries), page.more)
 
 
-def _until_loaded(part: SubRequest, read: Callable[[SubRequest, int, _Values], Steps[T]]) -> Steps[T]:
+def _until_loaded[T](part: SubRequest, read: Callable[[SubRequest, int, _Values], Steps[T]]) -> Steps[T]:
     """Run `read`, and repeat it if a large value is replaced meanwhile. Raises Timeout after _TRIES tries.
 
     After the first try, only the leader is asked, because another replica may have an old header.

@@ -2,11 +2,10 @@
 
 from collections import deque
 from contextlib import suppress
-from typing import Generic
 
 from zkv.core.client.computation import Computation, running
 from zkv.core.client.durations import Duration
-from zkv.core.client.paging import Fetch, Pending
+from zkv.core.client.paging import Fetch
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.shard_calls import PAGES_AT_A_TIME
@@ -20,7 +19,7 @@ from zkv.core.client.transactions.snapshot_requests import (
 from zkv.errors import InvalidRequest, ZkvError
 
 
-class ViewPages(Generic[Pending]):
+class ViewPages[Pending]:
     """Requests the pages of several readers of a snapshot, each ahead of its use, and returns them in order."""
 
     def __init__(
@@ -49,7 +48,7 @@ class ViewPages(Generic[Pending]):
             self._asked.append((reader, self._fetch(request, reader.next_request, self._timeout_s)))
 
 
-class ViewReading(Generic[Pending]):
+class ViewReading[Pending]:
     """The base of Snapshot and AsyncSnapshot: the open snapshot, and which of its tables have been read."""
 
     def __init__(self, tables: tuple[str, ...], fetch: Fetch[EntryPage, Pending], timeout_s: Duration | None) -> None:

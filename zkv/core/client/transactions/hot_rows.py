@@ -11,10 +11,7 @@ transaction. So a kind of transaction stops using its hot reads for a while if t
 from collections.abc import Callable, Container, Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial, update_wrapper
-from typing import Final, TypeVar
-
-T = TypeVar("T")
-R = TypeVar("R")
+from typing import Final
 
 _HOT_S: Final = 10.0  # after a conflict; then a first attempt shows whether the read is still hot
 _CREDIT_SHARE: Final = 1 / 3  # of the time of useful reservations; so a quarter of all reserved time may be in vain
@@ -104,6 +101,6 @@ def kind_of_function(function: object) -> Hashable:
     return getattr(function, "__code__", type(function).__qualname__)
 
 
-def of_kind(run: Callable[[T], R], function: Callable[..., object]) -> Callable[[T], R]:
+def of_kind[T, R](run: Callable[[T], R], function: Callable[..., object]) -> Callable[[T], R]:
     """Return `run`, which calls the user's `function`, as a transaction's function of the same kind as that one."""
     return update_wrapper(partial(run), function, assigned=(), updated=())

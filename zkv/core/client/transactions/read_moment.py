@@ -5,13 +5,11 @@ version at the transaction's moment, and the request was sent after that moment,
 """
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from zkv.core.client.request import SCAN, STAMPED, KeyRequest, ReplyInfo
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.core.shard.stamped_reads import ReadStamp
-
-T = TypeVar("T")
 
 
 class Unchanged(NamedTuple):
@@ -31,7 +29,7 @@ class Replies:
         self.spans: list[Unchanged] = []
         self.unstamped = 0
 
-    def to(self, request: KeyRequest[T], level: int = STAMPED) -> KeyRequest[T]:
+    def to[T](self, request: KeyRequest[T], level: int = STAMPED) -> KeyRequest[T]:
         """Make a scan or a read of several keys ask for stamps, and add its replies. Returns the request."""
         assert request.keeps_headers
         convert, is_scan = request.convert, request.kind == SCAN

@@ -1,7 +1,6 @@
 """Constructors of requests that change users, roles and grants."""
 
 from collections.abc import Iterable
-from typing import TypeVar
 
 import msgspec
 
@@ -13,8 +12,6 @@ from zkv.core.client.request import AdminRequest
 from zkv.core.message import Message
 from zkv.core.protocol.access_messages import AddPassword, ChangeGrant, LimitUser, PutUser, RemoveUser, RetirePassword
 from zkv.errors import InvalidRequest
-
-M = TypeVar("M", bound=Message)
 
 
 def add_user(name: str, verifier: Verifier, roles: Iterable[str] = ()) -> AdminRequest[None]:
@@ -77,7 +74,7 @@ def restore_grant(role: str, stored: Grant) -> AdminRequest[None]:
     return AdminRequest(ChangeGrant(0, role, stored.right, stored.tables, True))
 
 
-def _valid(message: M) -> M:
+def _valid[M: Message](message: M) -> M:
     """Check the names as the coordinator does, which would drop an invalid message. Raises InvalidRequest."""
     try:
         return msgspec.msgpack.decode(msgspec.msgpack.encode(message), type=type(message))

@@ -1,7 +1,7 @@
 """Administrative requests that wait until the committed state shows their outcome."""
 
 from dataclasses import dataclass
-from typing import ClassVar, Generic, Protocol, TypeVar
+from typing import ClassVar, Protocol
 
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import AdminError, AdminOk
@@ -15,11 +15,8 @@ class _Numbered(Protocol):
     def id(self) -> int: ...
 
 
-R = TypeVar("R", bound=_Numbered)
-
-
 @dataclass(slots=True)
-class PendingRequest(Generic[R]):
+class PendingRequest[R: _Numbered]:
     """A request that has no reply yet. `plan`: the plan, table or map version that carries it out; 0: none yet."""
 
     request: R
@@ -27,7 +24,7 @@ class PendingRequest(Generic[R]):
     plan: int = 0
 
 
-class PendingRequests(Generic[R]):
+class PendingRequests[R: _Numbered]:
     """A bounded number of pending requests, by client and request number.
 
     The reply depends only on the committed state, against which each request is checked whenever that state changes. A

@@ -9,7 +9,8 @@ messages but sends nothing. Nodes therefore need not register again after a shor
 
 from enum import Enum
 
-from zkv.core.multiraft.turn_state import LocalReplica, M
+from zkv.core.multiraft.interfaces import StateMachine
+from zkv.core.multiraft.turn_state import LocalReplica
 from zkv.core.raft.replica import Role
 from zkv.ids import NodeId
 
@@ -35,7 +36,7 @@ class LeadershipTracker:
         """Whether this coordinator leads, with or without a lease."""
         return self._term != 0
 
-    def update(self, hosted: LocalReplica[M] | None) -> LeadershipChange:
+    def update[M: StateMachine](self, hosted: LocalReplica[M] | None) -> LeadershipChange:
         """Update `leading` and `has_lease` from the local replica, and return how leadership has changed."""
         replica = hosted.replica if hosted is not None and not hosted.destroyed else None
         before, term = self._term, 0
@@ -51,7 +52,7 @@ class LeadershipTracker:
         return LeadershipChange.ENDED if not term else LeadershipChange.RESTARTED
 
 
-def known_leader(hosted: LocalReplica[M] | None) -> NodeId:
+def known_leader[M: StateMachine](hosted: LocalReplica[M] | None) -> NodeId:
     """Return the name of the leader: this coordinator, or one heard within an election timeout. "": none."""
     replica = hosted.replica if hosted is not None and not hosted.destroyed else None
     member = replica.leader_member if replica is not None else None

@@ -7,7 +7,7 @@ all other cases an operator decides: `zkv recover map`, or `zkv recover cluster`
 
 from collections import Counter
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from msgspec import structs
 
@@ -46,7 +46,6 @@ REQUESTS_MAX: Final = 1_000  # requests kept until there is a map
 
 Replies = list[tuple[bytes, Message]]
 Finding = dict[str, int | str | list[str]]
-Versioned = TypeVar("Versioned", AccessPolicy, Quotas)
 
 
 @dataclass(slots=True)
@@ -324,7 +323,7 @@ class ClusterSearch:
             self._lines.append(line)
 
 
-def _newest(stored: list[Versioned | None], version: int) -> Versioned | None:
+def _newest[Versioned: (AccessPolicy, Quotas)](stored: list[Versioned | None], version: int) -> Versioned | None:
     """Return the newest of the nodes' policies or quotas, with its version set to `version`. None: no node has any."""
     found = sorted([one for one in stored if one is not None], key=lambda one: one.version)
     return structs.replace(found[-1], version=version) if found else None

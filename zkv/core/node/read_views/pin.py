@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from zkv import limits
 from zkv.core.access.rules import CLUSTER, AccessRules, Right
@@ -15,8 +15,6 @@ from zkv.ids import ShardId, TableId
 _ADVICE: Final = "close snapshots, or end the program that keeps them open"
 _COMMANDS_WITH_RESERVE: Final = ("zkv backup", "zkv verify", "zkv restore", "zkv recover")
 
-Key = TypeVar("Key")
-Item = TypeVar("Item")
 PinKey = tuple[int, ShardId]  # a snapshot and a shard
 
 
@@ -50,7 +48,7 @@ def account_of(owner: Owner, rules: AccessRules) -> str:
     return f"the client {owner.client[-8:].hex()}" + (f" at {owner.host}" if owner.host else "")
 
 
-class Charged(Generic[Key, Item]):
+class Charged[Key, Item]:
     """Records of snapshots, of which each counts in the share of one account for as long as it is in `items`."""
 
     def __init__(self, account: Callable[[ReplyRoute], str]) -> None:

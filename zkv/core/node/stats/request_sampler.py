@@ -9,7 +9,7 @@ sampling changes no other random decision.
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.formats.redis import is_divisible
@@ -28,7 +28,6 @@ from zkv.core.shardmap.key_groups import unit_start
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import ShardId
 
-R = TypeVar("R")
 _SampledGroup = WriteGroup | AtomicGroup | ReadGroup | ScanGroup
 SAMPLE_INTERVAL: Final = 32  # mean number of operations for each sampled one
 REMEMBERED_INTERVALS: Final = 300  # ten minutes of reports
@@ -75,7 +74,7 @@ class RequestSampler:
         else:
             self._left = 1  # it waits or pauses, so the next request group is sampled
 
-    def scanned(self, shard: ShardId, rows: Sequence[R], key_of: Callable[[R], bytes]) -> None:
+    def scanned[R](self, shard: ShardId, rows: Sequence[R], key_of: Callable[[R], bytes]) -> None:
         """Count the rows that the leader has read for a scan or a tally. `key_of` gives their partition keys."""
         count = len(rows) // SCANNED_ROWS
         self.counts[shard] = self.counts.get(shard, 0) + count

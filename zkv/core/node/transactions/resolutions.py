@@ -8,7 +8,7 @@ An entry applies one part of a large transaction. A node has only a few such par
 
 from collections.abc import Callable
 from itertools import islice
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from msgspec import structs
 
@@ -24,8 +24,6 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import Participant, ResolveTransactions, TimedResolve, TransactionId, encode
 from zkv.ids import NodeId, ShardId
 
-K = TypeVar("K")
-V = TypeVar("V")
 OUTCOMES_MS: Final = 5  # the longest wait of a commit for other entries, with which it shares a flush
 RELEASES_MS: Final = 50  # releases wait this long for others, so that they share an entry
 _ITEMS_MAX: Final = 256  # of each kind in one entry; the rest follows in the next turn
@@ -213,7 +211,7 @@ class Resolutions:
         return pending
 
 
-def _take_some(items: dict[K, V]) -> dict[K, V]:
+def _take_some[K, V](items: dict[K, V]) -> dict[K, V]:
     """Remove and return the oldest items."""
     if len(items) <= _ITEMS_MAX:
         taken = items.copy()

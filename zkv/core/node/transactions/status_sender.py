@@ -1,7 +1,7 @@
 """Collects what a node tells other nodes about transactions: one message for each node and turn."""
 
 from collections.abc import Callable, Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.leader_cache import LeaderCache
@@ -19,7 +19,6 @@ from zkv.core.shard.transactions.records import TransactionId
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, TableId
 
-T = TypeVar("T")
 _ITEMS_MAX: Final = 256  # of each kind in one message; the rest follows in the next turn
 
 
@@ -162,12 +161,12 @@ def _times_of(
     return tuple([(one.transaction, times[one.transaction]) for one in items if one.transaction in times])
 
 
-def _add(items: dict[NodeId, list[T]], nodes: Iterable[NodeId], item: T) -> None:
+def _add[T](items: dict[NodeId, list[T]], nodes: Iterable[NodeId], item: T) -> None:
     for node in nodes:
         items.setdefault(node, []).append(item)
 
 
-def _take_some(items: dict[NodeId, list[T]], node: NodeId) -> tuple[T, ...]:
+def _take_some[T](items: dict[NodeId, list[T]], node: NodeId) -> tuple[T, ...]:
     """Remove and return the next items for a node."""
     waiting = items.pop(node, [])
     if len(waiting) > _ITEMS_MAX:

@@ -7,7 +7,6 @@ from collections.abc import Iterator, Mapping
 from heapq import heappop, heappush
 from itertools import islice
 from operator import itemgetter
-from typing import TypeVar
 
 from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
@@ -28,7 +27,6 @@ from zkv.ids import ShardId
 Hosted = LocalReplica[ShardStateMachine]
 EngineRange = tuple[bytes, bytes]
 Numbers = dict[int, None]  # of waiters, in the order of arrival
-Place = TypeVar("Place")
 
 
 class Waiter:
@@ -225,7 +223,7 @@ def first_to_expire(machine: ShardStateMachine, group: WaitForChange, changes: W
     return expiry_filter
 
 
-def _discard(index: dict[Place, Numbers], place: Place, number: int) -> None:
+def _discard[Place](index: dict[Place, Numbers], place: Place, number: int) -> None:
     numbers = index[place]
     del numbers[number]
     if not numbers:

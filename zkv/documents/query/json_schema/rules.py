@@ -1,7 +1,7 @@
 """What a rule of a schema is, and how the operands of keywords are checked."""
 
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.scalars.numbers import is_number, to_integer
@@ -10,7 +10,6 @@ from zkv.documents.values.order import is_string
 
 Document = dict[str, Any]
 Spec = Mapping[str, Any]
-T = TypeVar("T")
 
 Schema = Callable[[Any], list[Document]]  # the rules that a value breaks, as MongoDB describes them; none: it is valid
 Rule = Callable[[Any], Document | None]  # describes how a value breaks one rule, or returns None
@@ -22,7 +21,7 @@ def failure(keyword: str, operand: Any, reason: str, value: Any) -> Document:
     return {"operatorName": keyword, "specifiedAs": {keyword: operand}, "reason": reason, "consideredValue": value}
 
 
-def typed(keyword: str, operand: Any, kind: type[T], what: str) -> T:
+def typed[T](keyword: str, operand: Any, kind: type[T], what: str) -> T:
     """Return a keyword's operand if it has the type `kind`. Else raise DocumentError: it must be `what`."""
     if not isinstance(operand, kind) or (kind is str and not is_string(operand)):
         found = f", but found an element of type {type_name(operand)}" if kind is list else ""

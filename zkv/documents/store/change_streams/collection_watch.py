@@ -8,7 +8,7 @@ shards that can get the collection, waits for the row of its name, and then read
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple
 
 from zkv.core.access.rules import Right
 from zkv.core.apps.tenants.tenant import Tenant
@@ -39,7 +39,6 @@ from zkv.documents.store.layout.keys import TABLE, loss_key, name_key
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import HistoryGone, InvalidRequest, NoSuchTable, Timeout, Unavailable, ZkvError
 
-T = TypeVar("T")
 Operation = Literal["insert", "update", "delete"]
 _RENEW_MS: Final = 300_000  # of the cursor while the collection does not exist; the shards keep changes for a day
 _MERGED_RANGES_MAX: Final = 64  # that a token can have beyond the present shards of its collection
@@ -48,7 +47,7 @@ _REPLACED: Final = "it was dropped, renamed or replaced"
 
 
 @dataclass(frozen=True, slots=True)
-class DocumentChange(Generic[T]):
+class DocumentChange[T]:
     """An insert, update or deletion of the document with this `id`. A replacement is an update.
 
     `document` is its state right after the change, or None if it was deleted. `watch(after=token)` continues there.
@@ -60,7 +59,7 @@ class DocumentChange(Generic[T]):
     token: str
 
 
-class Reading(NamedTuple, Generic[T]):
+class Reading[T](NamedTuple):
     """How a handle converts BSON: `document` a whole document, and `id` one that can have only the `_id`.
 
     With `kinds`, it has only the documents that have one of these values in the field `tag`.
@@ -78,7 +77,7 @@ class _Found(NamedTuple):
     token: str
 
 
-class CollectionWatch(Generic[T]):
+class CollectionWatch[T]:
     """The changes of one collection. Run `begin` once. Then `take` each change, and `read` while there is none.
 
     Invariants:

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each, tick
@@ -31,7 +31,6 @@ from zkv.documents.store.layout.bson_codec import (
 from zkv.documents.store.layout.bson_pieces import value_end
 from zkv.documents.values.order import Verbatim
 
-T = TypeVar("T")
 _ITEM_PREFIXES: Final = [b"%c%d\0" % (OBJECT_TYPE, place) for place in range(100)]
 TOGETHER_BYTES: Final = 64 * 1024  # of documents that are decoded in one call
 _FILTERS: Final = ("$match", "restrictSearchWithMatch")
@@ -120,7 +119,7 @@ def without_bytes(value: Any) -> Any:
     return value.decoded if isinstance(value, Verbatim) else value
 
 
-def as_decoded(value: T) -> T:
+def as_decoded[T](value: T) -> T:
     """Convert a value that can have exact parts to what `bson` would decode it to."""
     decoded: T = decode(encode({"": value}))[""]
     return decoded

@@ -6,14 +6,13 @@ Only some callers of the store can send requests together: see `runs_together` o
 import struct
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from zkv.core.client.request import Request
 from zkv.core.client.steps import Steps, Together
 from zkv.documents.errors import Code, DocumentError
 from zkv.errors import ZkvError
 
-T = TypeVar("T")
 # The user of one database can store any bytes in its collections. That must not stop the work for other databases.
 OF_MALFORMED_ROWS: Final = (
     ArithmeticError,
@@ -26,7 +25,7 @@ OF_MALFORMED_ROWS: Final = (
 )
 
 
-def at_once(run: Callable[[], T]) -> Steps[T]:
+def at_once[T](run: Callable[[], T]) -> Steps[T]:
     """Wrap a computation as an operation without requests, so that its runner limits its time and memory."""
     return run()
     yield  # a generator, as all steps are
@@ -35,10 +34,10 @@ def at_once(run: Callable[[], T]) -> Steps[T]:
 class RunAll(Protocol):
     """Runs operations and returns their results in order."""
 
-    def __call__(self, operations: Sequence[Steps[T]]) -> Steps[list[T]]: ...
+    def __call__[T](self, operations: Sequence[Steps[T]]) -> Steps[list[T]]: ...
 
 
-def one_by_one(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
+def one_by_one[T](operations: Sequence[Steps[T]]) -> Steps[list[T]]:
     """Run operations one after the other, and return their results in order. The first error ends the run."""
     results: list[T] = []
     for operation in operations:
@@ -46,7 +45,7 @@ def one_by_one(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
     return results
 
 
-def together(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
+def together[T](operations: Sequence[Steps[T]]) -> Steps[list[T]]:
     """Run operations at once, and return their results in order. Each round sends their next requests together.
 
     An error that one operation does not catch ends the run, and leaves the others unfinished.
@@ -85,7 +84,7 @@ def _send(wanted: Sequence[Request[Any]]) -> Steps[list[Any]]:
     ]
 
 
-def each(operations: Sequence[Steps[T]]) -> Steps[list[T]]:
+def each[T](operations: Sequence[Steps[T]]) -> Steps[list[T]]:
     """Run all operations in sequence, even if some fail. Then raise the first ZkvError, or return the results."""
     results: list[T] = []
     errors: list[ZkvError] = []

@@ -5,7 +5,7 @@ For a value that is stored in pieces, a read returns only its header: see `piece
 
 from collections.abc import Callable, Sequence
 from operator import itemgetter
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from zkv import limits
 from zkv.core.apps.start import create_documents_table
@@ -35,8 +35,6 @@ from zkv.documents.meter import each
 from zkv.documents.store.layout.keys import SLASH, TABLE, key_group_of
 from zkv.documents.store.layout.piece_headers import as_bytes
 from zkv.errors import NoSuchTable, TooLarge, ZkvError
-
-T = TypeVar("T")
 
 LOCKED: Final = -1
 UNTIL_WOKEN: Final = Pause(0.05)  # `Meter.wake` ends this pause early
@@ -147,7 +145,7 @@ def read_many_rows(keys: Sequence[bytes], most: int) -> Steps[dict[bytes, Row | 
     return rows
 
 
-def if_table(steps: Callable[[], Steps[T]], nothing: T) -> Steps[T]:
+def if_table[T](steps: Callable[[], Steps[T]], nothing: T) -> Steps[T]:
     """Run a read, and return `nothing` if the table `documents` does not exist."""
     try:
         return (yield from steps())
@@ -155,7 +153,7 @@ def if_table(steps: Callable[[], Steps[T]], nothing: T) -> Steps[T]:
         return nothing
 
 
-def unfinished(steps: Steps[T], advice: str) -> Steps[T]:
+def unfinished[T](steps: Steps[T], advice: str) -> Steps[T]:
     """Run the later steps of a command that has already written something.
 
     If the cluster fails these steps, the error gets the effect "unknown" and this `advice`. It must not claim that the

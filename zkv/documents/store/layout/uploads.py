@@ -5,7 +5,7 @@ of its pieces, and deletes the pieces that no row names (rule 56).
 """
 
 from collections.abc import Sequence
-from typing import Final, TypeGuard, TypeVar
+from typing import Final, TypeGuard
 
 from zkv.core.client.large_values.uploads import Upload, put_operation
 from zkv.core.client.steps import Steps
@@ -16,7 +16,6 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.keys import DOCUMENT, SESSION, TABLE, kind_of
 from zkv.errors import Conflict, OutOfDiskSpace, QuotaExceeded, TooLarge
 
-T = TypeVar("T")
 _WITH_VALUE: Final = (PutIf, PutWithTtl)
 
 
@@ -49,7 +48,7 @@ class Uploads:
         """Return the operations with a header in place of each large value. All of these must have been added."""
         return [self._with_header(one) if is_large(one) else one for one in operations]
 
-    def ending_if_refused(self, steps: Steps[T]) -> Steps[T]:
+    def ending_if_refused[T](self, steps: Steps[T]) -> Steps[T]:
         """Run the uploads and their commit, and call `end` if they raise a refusal.
 
         After other errors, the shard may be unreachable. It then ends the uploads itself, after UPLOAD_IDLE_MS.

@@ -1,7 +1,7 @@
 """Gives stages such as `$lookup` and `$unionWith` access to the other collections and views of a database."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.core.client.request import KeyRequest
 from zkv.core.client.steps import Together
@@ -21,8 +21,6 @@ from zkv.documents.store.reading.intercepted_requests import with_answers
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.views.resolution import Resolved, query_stages, require_collation, resolve
 from zkv.errors import ZkvError
-
-T = TypeVar("T")
 
 
 class Foreign:
@@ -87,7 +85,7 @@ class Foreign:
         view, inner = self._views[name]
         return (yield from inner.count(view.source.collection))
 
-    def _unless_view(self, name: str, steps: Steps[T]) -> Steps[T | None]:
+    def _unless_view[T](self, name: str, steps: Steps[T]) -> Steps[T | None]:
         """Run steps that open the collection `name`. If that is a view, resolve it into `_views` and return None."""
         try:
             return (yield from steps)

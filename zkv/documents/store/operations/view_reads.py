@@ -5,7 +5,7 @@ that begins with the view's stages.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from zkv.documents.aggregation.pipeline import compile_pipeline, only_reads
 from zkv.documents.aggregation.stage import Memory
@@ -30,10 +30,8 @@ from zkv.documents.store.views.in_form import stages_in_form
 from zkv.documents.store.views.resolution import query_stages, resolve
 from zkv.documents.values.paths import place, split
 
-T = TypeVar("T")
 
-
-def or_view(namespace: Namespace, steps: Steps[T], of_view: Callable[[View], Steps[T]]) -> Steps[T]:
+def or_view[T](namespace: Namespace, steps: Steps[T], of_view: Callable[[View], Steps[T]]) -> Steps[T]:
     """Run `steps`. If they find that `namespace` is a view, run `of_view` with that view instead."""
     try:
         return (yield from steps)

@@ -8,7 +8,7 @@ and so is that request if no guard preceded it.
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from zkv.core.client.request import SCAN, KeyRequest, Request
 from zkv.core.client.steps import Together
@@ -19,11 +19,10 @@ from zkv.documents.store.reading.transaction_scans import Searching
 from zkv.documents.store.sources.dropped_collection_checks import NeedsOtherPlan
 from zkv.errors import ZkvError
 
-T = TypeVar("T")
 Judge = Callable[[list[Any]], Steps[None]]
 
 
-def with_guards(
+def with_guards[T](
     steps: Steps[T],
     guards: Sequence[KeyRequest[Any]],
     judge: Judge,

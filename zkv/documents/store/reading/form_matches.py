@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkv.core.client.scan import ScanPage
 from zkv.documents.collation import SIMPLE
@@ -39,7 +39,6 @@ from zkv.documents.store.sources.text_searches import with_text_id
 from zkv.documents.text.fields import ALL_FIELDS
 from zkv.documents.values.index_entries import index_values
 
-T = TypeVar("T")
 _TEXTS_MAX: Final = 100  # for more stored spellings, a plan reads all texts of its index
 _Range = tuple[Deviation, bytes, bytes]  # the keys of a guard in one bucket
 
@@ -89,7 +88,7 @@ class FormMatches(Matches):
         if self._query.sample:
             return None
 
-        def guarded(steps: "Steps[T]", is_checked: "Callable[[], bool] | None") -> "Steps[T]":
+        def guarded[T](steps: "Steps[T]", is_checked: "Callable[[], bool] | None") -> "Steps[T]":
             steps = self._guarded(opened.collection, [self._risks[id(self.plan)]], steps, is_checked)
             if "_id" in self._query.filter and self._text_ids is None and self._wants_any_of_id:
                 return self._searching_after_miss(opened.collection, steps)
@@ -113,7 +112,7 @@ class FormMatches(Matches):
             return False
         return self._wants_one and not self._query.sort and self._query.only_id is not None
 
-    def _searching_after_miss(self, collection: Collection, steps: Steps[T]) -> Steps[T]:
+    def _searching_after_miss[T](self, collection: Collection, steps: Steps[T]) -> Steps[T]:
         """Run a read of one `_id`, which covers only its usual texts. Raises NeedsOtherPlan if it has another one."""
         result = yield from steps
         if not self._found and self._form.reads_text_ids:
@@ -124,7 +123,7 @@ class FormMatches(Matches):
                 raise NeedsOtherPlan
         return result
 
-    def _guarding_first(self, opened: OpenCollection, steps: Steps[T]) -> Steps[T]:
+    def _guarding_first[T](self, opened: OpenCollection, steps: Steps[T]) -> Steps[T]:
         """Run a read of the first document in an order, which gets no check. Raises NeedsOtherPlan.
 
         The guards hold for its first page of entries. If the result depends on later reads, they are read again.
@@ -229,7 +228,7 @@ class FormMatches(Matches):
             expiry.require_live_in(self._form, page)
         return page
 
-    def _guarded(
+    def _guarded[T](
         self, collection: Collection, risks: Sequence[Risks], steps: Steps[T], is_checked: Callable[[], bool] | None
     ) -> Steps[T]:
         """Send the guards with the first request of the steps. Raises NeedsOtherPlan."""

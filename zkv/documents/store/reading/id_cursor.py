@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.core.client.request import KeyRequest
 from zkv.core.shard.key_layout import Row
@@ -25,8 +25,6 @@ from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection, read_checked
 from zkv.documents.store.sources.large_documents import complete_some, read_documents
 from zkv.documents.store.sources.text_searches import with_text_id
-
-T = TypeVar("T")
 
 
 class IdCursor:
@@ -182,7 +180,7 @@ class IdRead:
             self._state.catalogue.tenancy.confirm(self._collection)
         return batch
 
-    def continued(self, steps: Steps[T], outcome: object) -> Steps[T]:
+    def continued[T](self, steps: Steps[T], outcome: object) -> Steps[T]:
         """Run the steps of the same query. If they begin with `request`, its result or error `outcome` answers that."""
         unused = [outcome]
 

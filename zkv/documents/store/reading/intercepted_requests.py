@@ -6,20 +6,18 @@ replacement to a compiled function.
 """
 
 from collections.abc import Callable
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import ZkvError
 
-T = TypeVar("T")
 
-
-def with_requests(steps: Steps[T], change: Callable[[Any], Any]) -> Steps[T]:
+def with_requests[T](steps: Steps[T], change: Callable[[Any], Any]) -> Steps[T]:
     """Run the steps, and send `change(request)` in place of each request that they yield."""
     return with_answers(steps, lambda request: _send(change(request)))
 
 
-def with_answers(steps: Steps[T], answer_to: Callable[[Any], Steps[Any]]) -> Steps[T]:
+def with_answers[T](steps: Steps[T], answer_to: Callable[[Any], Steps[Any]]) -> Steps[T]:
     """Run the steps, and answer each of their requests by running `answer_to(request)`.
 
     A ZkvError of `answer_to` is thrown into the steps, as if their own request had failed.

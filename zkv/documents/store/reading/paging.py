@@ -7,7 +7,7 @@ matches whose place in that order is after the token's position. The filter stay
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.geo.near import with_near
@@ -26,11 +26,9 @@ from zkv.documents.store.reading.query import Query
 from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.text.scores import by_score_field
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True)
-class Page(Generic[T]):
+class Page[T]:
     """The `items` of one page of a query. `next` is the token for the following page, or None on the last one."""
 
     items: list[T]

@@ -7,7 +7,7 @@ one moment. Later pages may have documents that were written meanwhile, as in Mo
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.documents.collation import Collation, effective
 from zkv.documents.collation.scopes import following, run_in
@@ -66,8 +66,6 @@ from zkv.documents.store.sources.sources import IndexSource, Source
 from zkv.documents.text.scores import sorts_by_score
 from zkv.documents.text.search import TextSearch, search_of, with_search
 from zkv.errors import ZkvError
-
-T = TypeVar("T")
 
 
 class Matches:
@@ -254,7 +252,7 @@ class Matches:
     def _is_match(self, stored: Stored) -> bool:
         return self.filter.matches(stored.seen_by(self.filter))
 
-    def _probing(self, steps: Steps[T]) -> Steps[T]:
+    def _probing[T](self, steps: Steps[T]) -> Steps[T]:
         """Run steps of the contest, and count the documents that they read.
 
         If a transaction or a consistency check would record their requests, these are wrapped in `Probing` to exempt
@@ -308,7 +306,7 @@ class Matches:
         """Whether the query has begun to read its collection, or has already finished."""
         return self.is_finished or self._opened is not None
 
-    def at_one_moment(self, consume: Callable[[], Steps[T]]) -> Steps[T]:
+    def at_one_moment[T](self, consume: Callable[[], Steps[T]]) -> Steps[T]:
         """Run `consume`, which takes pages from the start of the query. Repeat it until these pages show one moment.
 
         Returns the result of `consume`.
@@ -348,7 +346,7 @@ class Matches:
         if self._gain is not None:
             self._gain.add_page(read, discarded)
 
-    def _from_beginning(self, consume: Callable[[], Steps[T]], *, may_mix: bool) -> Steps[T]:
+    def _from_beginning[T](self, consume: Callable[[], Steps[T]], *, may_mix: bool) -> Steps[T]:
         def attempt(opened: OpenCollection) -> "Steps[list[T]]":
             self.expiry = None
             if can_expire(self._state, opened.collection):
@@ -386,7 +384,7 @@ class Matches:
         self.is_finished, self.plan, self._opened = True, None, None
         return (yield from consume())
 
-    def _after_opening(self, collection: Collection, steps: Steps[T]) -> Steps[T]:
+    def _after_opening[T](self, collection: Collection, steps: Steps[T]) -> Steps[T]:
         yield from self._open_contest(collection)
         return (yield from steps)
 

@@ -17,7 +17,7 @@ from contextlib import closing
 from functools import partial
 from itertools import repeat
 from operator import attrgetter, itemgetter
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from zkv.core.client.key_tallies import Tally, tally_request
 from zkv.core.client.request import READ, SCAN, KeyRequest, Request
@@ -45,7 +45,6 @@ from zkv.documents.store.reading.snapshot_rows import SnapshotRows
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection, MovedDocument, OpenCollection
 from zkv.errors import SnapshotGone, Unavailable, ZkvError
 
-T = TypeVar("T")
 Wanted = tuple[bytes, ...] | ScanWindow  # the keys of a read, or the page of a scan
 Answerer = Callable[[Sequence[Request[Any]]], Steps[list[Any]]]
 Guarded = Callable[[Steps[Any], Callable[[], bool] | None], Steps[Any]]
@@ -58,7 +57,7 @@ class _Contended(Exception):
     """The read will probably meet a change, so it is cheaper on a snapshot."""
 
 
-def at_one_moment(
+def at_one_moment[T](
     state: StoreState,
     opened: OpenCollection,
     read: Callable[[], Steps[T]],
@@ -113,7 +112,7 @@ def at_one_moment(
     return result
 
 
-def _run(steps: Steps[T], answerer: Answerer) -> Steps[T]:
+def _run[T](steps: Steps[T], answerer: Answerer) -> Steps[T]:
     """Run the steps, and let `answerer` answer their reads and scans. Other requests are sent as they are."""
     answer: Any = None
     while True:
@@ -130,7 +129,7 @@ def _run(steps: Steps[T], answerer: Answerer) -> Steps[T]:
             answer = error
 
 
-def _on_snapshot(rows: SnapshotRows, opened: OpenCollection, read: Callable[[], Steps[T]]) -> Steps[T]:
+def _on_snapshot[T](rows: SnapshotRows, opened: OpenCollection, read: Callable[[], Steps[T]]) -> Steps[T]:
     """Run the read, and close the snapshot. Raises ChangedCollection if the read must begin again."""
     keys = index_row_keys(opened.collection.roots)
     try:

@@ -7,7 +7,7 @@ its condition.
 
 from collections.abc import Sequence
 from hashlib import blake2b
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from zkv.core.client.request import STAMPED_VERSIONS, Request
 from zkv.core.client.scan import ScanPage, ScanRow, ScanWindow
@@ -23,8 +23,6 @@ from zkv.documents.store.layout.keys import DOCUMENT, kind_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.errors import ZkvError
-
-T = TypeVar("T")
 
 
 class Searching(Request[Any]):
@@ -45,7 +43,7 @@ class Search(NamedTuple):
     found: int
 
 
-def searching(steps: Steps[T], spec: object, filter: Filter) -> Steps[T]:
+def searching[T](steps: Steps[T], spec: object, filter: Filter) -> Steps[T]:
     """Run steps that read documents for this filter, and wrap their requests in `Searching`.
 
     A filter with `$rand` or `$sampleRate` can match other documents each time. Its requests stay unwrapped, so all rows

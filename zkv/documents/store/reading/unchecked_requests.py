@@ -3,13 +3,11 @@
 The probes of the planner only choose a plan. So neither `at_one_moment` nor a transaction has to check their answers.
 """
 
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.core.client.request import Request
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.intercepted_requests import with_requests
-
-T = TypeVar("T")
 
 
 class Probing(Request[Any]):
@@ -22,11 +20,11 @@ class Probing(Request[Any]):
         self.request = request
 
 
-def without_checks(steps: Steps[T]) -> Steps[T]:
+def without_checks[T](steps: Steps[T]) -> Steps[T]:
     """Run steps of the client's own store amid an operation of a transaction, which neither checks nor buffers them."""
     return with_requests(steps, Probing)
 
 
-def without_probing(steps: Steps[T]) -> Steps[T]:
+def without_probing[T](steps: Steps[T]) -> Steps[T]:
     """Run the steps, and send each `Probing` that they yield as the ordinary request inside it."""
     return with_requests(steps, lambda request: request.request if type(request) is Probing else request)

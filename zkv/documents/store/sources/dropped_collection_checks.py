@@ -7,7 +7,6 @@ the caller gets at once need only one check, at the end.
 """
 
 from collections.abc import Callable, Sequence, Set
-from typing import TypeVar
 
 from zkv.core.shard.key_layout import Row
 from zkv.documents.errors import Code, DocumentError
@@ -20,7 +19,6 @@ from zkv.documents.store.layout.keys import COUNT
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import NoSuchTable
 
-T = TypeVar("T")
 _NO_IDS: Set[bytes] = frozenset()
 
 
@@ -137,7 +135,7 @@ class OpenCollection:
         else:
             self._unchecked.add(bucket)
 
-    def checked_once(self, steps: Steps[T]) -> Steps[T]:
+    def checked_once[T](self, steps: Steps[T]) -> Steps[T]:
         """Run steps that only read, and check all of their pages once at the end.
 
         Until that check, a page can lack documents because of a concurrent drop. So the steps must have no other
@@ -178,7 +176,7 @@ class OpenCollection:
         return DocumentError(f"{what}, while the query was read; repeat the query", Code.QueryPlanKilled)
 
 
-def read_checked(
+def read_checked[T](
     catalogue: Catalogue, namespace: Namespace, read: Callable[[OpenCollection], Steps[T]], nothing: T
 ) -> Steps[T]:
     """Run `read` on the cached collection, and repeat it if that turns out to be out of date.
@@ -202,7 +200,7 @@ def read_checked(
     return nothing
 
 
-def _confirmed(opened: OpenCollection, read: Callable[[OpenCollection], Steps[T]], tenancy: Tenancy) -> Steps[T]:
+def _confirmed[T](opened: OpenCollection, read: Callable[[OpenCollection], Steps[T]], tenancy: Tenancy) -> Steps[T]:
     try:
         result = yield from read(opened)
     except DocumentError:
@@ -216,7 +214,7 @@ def _confirmed(opened: OpenCollection, read: Callable[[OpenCollection], Steps[T]
     return result
 
 
-def read_on(opened: OpenCollection, steps: Steps[T]) -> Steps[T]:
+def read_on[T](opened: OpenCollection, steps: Steps[T]) -> Steps[T]:
     """Continue a read whose first results were returned. Raises DocumentError if its collection or index is gone."""
     try:
         return (yield from steps)

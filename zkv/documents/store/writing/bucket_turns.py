@@ -4,14 +4,13 @@ A turn only decides when a commit is sent. The wait is short, so a shard that is
 """
 
 from collections.abc import Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from zkv.documents.meter import CURRENT, Meter, can_pause
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.requests import UNTIL_WOKEN, Steps
 
-T = TypeVar("T")
 _PAUSES_MAX: Final = 10
 
 
@@ -22,7 +21,7 @@ class _Turn:
         self.has_begun = False
 
 
-def in_turn(state: StoreState, collection: Collection, buckets: Sequence[int], commit: Steps[T]) -> Steps[T]:
+def in_turn[T](state: StoreState, collection: Collection, buckets: Sequence[int], commit: Steps[T]) -> Steps[T]:
     """Run `commit` once no other one uses these buckets. Only a caller on an event loop waits."""
     if state.is_in_transaction or not can_pause():
         return (yield from commit)

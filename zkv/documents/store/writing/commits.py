@@ -13,7 +13,7 @@ from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
 from operator import attrgetter
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange, CheckVersion
 from zkv.core.shard.commands import ConditionError, Delete, Failed, PutIf
@@ -65,7 +65,6 @@ from zkv.documents.store.writing.text_marks import text_left, with_readers, with
 from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.errors import NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
 
-T = TypeVar("T")
 _FEW: Final = 16  # operations; a transaction buffers so many without checking the limits of one log entry
 _SEARCHES: Final = attrgetter("searches")
 _LOCKED_READ: Final = 20  # rows
@@ -140,7 +139,7 @@ def _nothing() -> Steps[None]:
     yield from ()
 
 
-def until_done(
+def until_done[T](
     state: StoreState,
     namespace: Namespace,
     attempt: Callable[[Collection], Steps[T]],

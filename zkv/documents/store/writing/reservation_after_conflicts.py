@@ -4,7 +4,7 @@ A reservation makes other writers wait for a short time. It only decides when an
 """
 
 from collections.abc import Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from zkv.core.client.request import WRITE, CommitRequest, KeyRequest, Request
 from zkv.core.client.transactions.reservation import Reservation
@@ -18,8 +18,6 @@ from zkv.documents.store.layout.requests import LOCKED, Outcome, Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_name
 from zkv.documents.store.reading.intercepted_requests import with_answers
 from zkv.errors import Conflict
-
-T = TypeVar("T")
 
 
 class Contention:
@@ -46,7 +44,7 @@ class Contention:
         """Name one of the contended documents for an error message. Without a conflict, the name is empty."""
         return document_name(namespace, next(iter(self._documents.values())).row.value) if self._documents else ""
 
-    def within(self, collection: Collection, attempt: Steps[T]) -> Steps[T]:
+    def within[T](self, collection: Collection, attempt: Steps[T]) -> Steps[T]:
         """Return the steps of the next attempt, under a reservation if it needs one."""
         keys, now_ms = list(self._documents), self._state.environment().now_ms
         if self._search:
@@ -59,7 +57,7 @@ class Contention:
             keys += [root + DESCRIPTION for root in collection.roots]
         return self._reserving(keys, attempt, now_ms) if keys else attempt
 
-    def _reserving(self, keys: list[bytes], attempt: Steps[T], now_ms: int) -> Steps[T]:
+    def _reserving[T](self, keys: list[bytes], attempt: Steps[T], now_ms: int) -> Steps[T]:
         self._began_ms = self._began_ms or now_ms
         reservation = Reservation(max(now_ms - self._began_ms, 0) / 1_000)
         meter = CURRENT.get()

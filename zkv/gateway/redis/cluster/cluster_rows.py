@@ -5,7 +5,7 @@ from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkv.budget import no_memory
 from zkv.client import runners
@@ -71,7 +71,6 @@ from zkv.gateway.redis.protocol.time_slices import on_rows, slices_of
 from zkv.limits import BATCH_BYTES_MAX, BATCH_OPERATIONS_MAX, PARTS_MS_MAX
 from zkv.net import machine
 
-T = TypeVar("T")
 _STRING_TYPE: Final = r.encode_string(b"", 0)[:1]
 _REQUESTS_MAX: Final = 4  # the requests of one load in flight; later ones get a time limit of their own
 _LEFT_S_MIN: Final = 0.1  # the least time for a transaction that follows a batch which has met several shards
@@ -459,7 +458,7 @@ def _parts(addresses: Collection[RowAddress], keys_max: int) -> list[tuple[int, 
     return [(database, some) for database, keys in by_database.items() for some in _chunks(keys, keys_max)]
 
 
-def _chunks(items: Sequence[T], size: int) -> list[Sequence[T]]:
+def _chunks[T](items: Sequence[T], size: int) -> list[Sequence[T]]:
     return [items[start : start + size] for start in range(0, len(items), size)]
 
 

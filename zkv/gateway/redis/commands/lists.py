@@ -17,8 +17,7 @@ from zkv.gateway.redis.commands.registry import (
     two_keys,
 )
 from zkv.gateway.redis.commands.required_rights import READ, WRITE
-from zkv.gateway.redis.model.collections import ListValue
-from zkv.gateway.redis.model.keys import C
+from zkv.gateway.redis.model.collections import Collection, ListValue
 from zkv.gateway.redis.model.large_elements import loaded_bytes_max
 from zkv.gateway.redis.model.large_strings import String
 from zkv.gateway.redis.protocol import limits
@@ -359,7 +358,7 @@ def has_waited(c: Context) -> bool:
     return Blocked in c.memory
 
 
-def read_awaited(c: Context, key: bytes, kind: type[C]) -> C | None:
+def read_awaited[C: Collection](c: Context, key: bytes, kind: type[C]) -> C | None:
     """Read a key as `c.read` does. Once the command has waited, a key of another type counts as absent."""
     if has_waited(c) and type(c.find(key)) not in (kind, type(None)):
         c.memory[WRONG_TYPE] = True  # for BlockedCommand.found_nothing

@@ -1,7 +1,7 @@
 """Random members of a collection, the options of scans, and the pages of HSCAN, SSCAN and ZSCAN."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from zkv.documents.meter import each
 from zkv.gateway.redis.commands.options import Options
@@ -15,12 +15,11 @@ from zkv.gateway.redis.protocol import numbers as n
 from zkv.gateway.redis.protocol.patterns import Glob, compile_glob
 from zkv.gateway.redis.protocol.replies import SYNTAX_ERROR, RedisError, Reply, above_limit
 
-T = TypeVar("T")
 _SCAN_ITEMS: Final = 10
 _SCANNED_WHOLE_BYTES: Final = 64 * 1024
 
 
-def sample(items: PagedList[T] | list[T] | None, count: int, random: Callable[[], float]) -> list[T]:
+def sample[T](items: PagedList[T] | list[T] | None, count: int, random: Callable[[], float]) -> list[T]:
     """Pick `count` different items at random, or all if there are fewer. Raises RedisError above a limit.
 
     A negative `count` picks exactly `-count` items, which can repeat. Without items, the result is empty.

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 from zkv.core.access.rules import Right
 from zkv.gateway.redis.commands.flags import PUBLISHES, RUNS_SCRIPT
@@ -194,7 +194,6 @@ class Context(Keys):
 
 
 Run = Callable[..., Reply]  # of a Context and the arguments
-F = TypeVar("F", bound=Run)
 
 
 @dataclass(slots=True)
@@ -258,7 +257,7 @@ SUBCOMMANDS: Final[dict[str, list[Command]]] = {}  # by the first word
 _NAME_BYTES: Final = 64  # more than any name has
 
 
-def command(
+def command[F: Run](
     name: str,
     arity: int,
     keys: KeyFinder,

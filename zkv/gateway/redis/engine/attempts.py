@@ -15,7 +15,7 @@ keys for half of the execution's time so far, so that a few keys that other writ
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -56,12 +56,11 @@ from zkv.gateway.redis.protocol.time_slices import briefly, in_slices, on_rows, 
 from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.net import machine
 
-T = TypeVar("T")
 _SMALL_CONFLICT: Final = 0.25  # the weight of a conflict after which the execution has still made progress
 _HASHES_MAX: Final = 16  # the hashes whose expired fields one execution records at the same time
 
 
-class _Run(Generic[T]):
+class _Run[T]:
     """One run of the commands that has found its rows. `writes` None: the commands have changed nothing."""
 
     def __init__(self, working_set: WorkingSet, result: T, writes: Sequence[Placed] | None) -> None:
@@ -70,7 +69,7 @@ class _Run(Generic[T]):
         self.writes = writes
 
 
-class Attempts(Generic[T]):
+class Attempts[T]:
     """The attempts of one execution. Each loads rows, runs the commands on a new working set, and commits.
 
     An attempt ends early if the commands miss a row, and its commit fails if another client has changed a row. The next

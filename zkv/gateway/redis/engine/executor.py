@@ -16,7 +16,7 @@ import asyncio
 from collections.abc import Callable, Collection, Coroutine, Hashable, Iterator, Sequence
 from functools import partial
 from itertools import chain
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from zlib import crc32
 
 from zkv.documents.meter import tick
@@ -53,8 +53,6 @@ from zkv.gateway.redis.protocol.replies import NULL_ARRAY, Abandoned, RedisError
 from zkv.gateway.redis.protocol.time_slices import TimeSlice, in_slices, on_rows
 from zkv.limits import BATCH_OPERATIONS_MAX
 from zkv.net import machine
-
-C = TypeVar("C", bound=Context)
 
 
 class _Outcome(NamedTuple):
@@ -425,7 +423,9 @@ class Executor:
                 break  # or a slow script would run again whenever a later one does
         return outcome._replace(reply_bytes=working_set.reply_bytes - before)
 
-    def _context(self, kind: type[C], working_set: WorkingSet, batch: CommandBatch, call: Call, outcome: _Outcome) -> C:
+    def _context[C: Context](
+        self, kind: type[C], working_set: WorkingSet, batch: CommandBatch, call: Call, outcome: _Outcome
+    ) -> C:
         c = kind(
             working_set,
             call.database,

@@ -1,7 +1,7 @@
 """The keys of one database, opened for one client. Handlers reach a working set only through this interface."""
 
 from collections.abc import Iterable
-from typing import TypeVar, cast
+from typing import cast
 
 from zkv.documents.meter import tick
 from zkv.gateway.redis.model.collections import Collection, Value, new
@@ -14,8 +14,6 @@ from zkv.gateway.redis.model.scan_places import KeyPage
 from zkv.gateway.redis.model.working_set import WorkingSet
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.replies import WRONG_TYPE, RedisError, above_limit
-
-C = TypeVar("C", bound=Collection)
 
 
 class Keys:
@@ -68,14 +66,14 @@ class Keys:
             raise above_limit("the value for this command", limits.COMPUTED_STRING_BYTES_MAX)
         return self._working_set.content(string)
 
-    def read(self, key: bytes, kind: type[C]) -> C | None:
+    def read[C: Collection](self, key: bytes, kind: type[C]) -> C | None:
         """Return the collection of a key, or None without the key. Raises RedisError if its type is not `kind`."""
         value = self.find(key)
         if value is not None and type(value) is not kind:
             raise RedisError(WRONG_TYPE)
         return value
 
-    def open(self, key: bytes, kind: type[C]) -> C:
+    def open[C: Collection](self, key: bytes, kind: type[C]) -> C:
         """Return the collection of a key; a missing key gets an empty one. Raises RedisError for another type."""
         value = self.read(key, kind)
         if value is None:

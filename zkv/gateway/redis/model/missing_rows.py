@@ -1,14 +1,10 @@
 """The exceptions by which a run of commands asks for rows, and `together`, which asks for many rows at once."""
 
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 from zkv.documents.meter import NotBrief
 from zkv.gateway.redis.model.large_strings import LargeString, Span
 from zkv.gateway.redis.model.row_addresses import RowAddress
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 
 class Missing(Exception):
@@ -60,7 +56,7 @@ class OutdatedPage(Exception):
     """A page does not fit its branch, because one of them is from a cache. The execution must be repeated."""
 
 
-def together(step: Callable[[T], R], items: Iterable[T]) -> list[R]:
+def together[T, R](step: Callable[[T], R], items: Iterable[T]) -> list[R]:
     """Apply `step` to each item, and return the results. If steps miss pages, one `Missing` names all of those pages.
 
     So the number of runs grows with the depth of a tree, and not with the number of items. After a step has missed a

@@ -6,14 +6,13 @@ A page that is not in memory comes from a `Source`, which can raise `Missing` to
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate, chain
-from typing import Any, Final, Generic, Protocol, TypeVar, cast
+from typing import Any, Final, Protocol, cast
 
 from zkv.documents.meter import tick
 from zkv.gateway.redis.model.missing_rows import OutdatedPage
 from zkv.gateway.redis.model.pages import Branch, Leaf, cut, text_of
 from zkv.gateway.redis.protocol import limits
 
-T = TypeVar("T")
 Path = list[tuple[Branch, int]]  # from the root on, each branch with the position of the child
 Key = Callable[[Any], Any]
 _LEAVES_BEFORE_AHEAD: Final = 4  # an execution that has read so many leaves one by one often reads more
@@ -32,7 +31,7 @@ class Source(Protocol):
         """Return the exception to raise when a branch names a page that has no row."""
 
 
-class PageTree(Generic[T]):
+class PageTree[T]:
     """Reads an ordered list of items by index or by key, and asks its `source` only for the pages that it needs.
 
     Invariants:

@@ -1,15 +1,14 @@
 """A cache that is bounded in bytes."""
 
 from collections import OrderedDict
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from zkv.gateway.redis.protocol import limits
 
-T = TypeVar("T")
 _ENTRY_BYTES: Final = 300
 
 
-class SizedCache(Generic[T]):
+class SizedCache[T]:
     """A cache with keys of bytes, for scripts. The least recently used values are dropped above SCRIPTS_BYTES_MAX."""
 
     def __init__(self) -> None:

@@ -1,14 +1,13 @@
 """Changes an ordered list of items in a tree of pages. A usual change writes one leaf and the branches above it."""
 
 from collections.abc import Iterable, Iterator
-from typing import Final, NamedTuple, TypeVar, cast
+from typing import Final, NamedTuple, cast
 
 from zkv.gateway.redis.model.missing_rows import together
 from zkv.gateway.redis.model.page_tree import Key, PageTree, Path, Source
 from zkv.gateway.redis.model.pages import Branch, Leaf, cut, item_bytes, no_children, separator_of, text_of
 from zkv.gateway.redis.protocol import limits
 
-T = TypeVar("T")
 ROOT: Final = -1  # as the number of a branch that has no row
 _SPLIT_CHILDREN_MIN: Final = 4
 
@@ -21,7 +20,7 @@ class PageName(NamedTuple):
     has_pages: bool = False
 
 
-class PagedList(PageTree[T]):
+class PagedList[T](PageTree[T]):
     """An ordered list of items that can be changed, and that knows which pages a commit must write and delete.
 
     Invariants:

@@ -7,7 +7,7 @@ futures to the task. So the task sees one coroutine, and cancels it as usual.
 import types
 from collections.abc import Callable, Coroutine, Generator
 from contextvars import copy_context
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from greenlet import getcurrent, greenlet
 
@@ -16,11 +16,10 @@ from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.time_slices import TimeSlice
 from zkv.net import machine
 
-T = TypeVar("T")
 _PAUSED_S: Final[dict[greenlet, float]] = {}  # for each greenlet, the CPU time of other tasks during its pauses
 
 
-async def with_pauses(coroutine: Coroutine[Any, Any, T]) -> T:
+async def with_pauses[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Await a coroutine whose functions can call `wait_for`."""
     child = greenlet(wait_for)
     child.gr_context, _PAUSED_S[child] = copy_context(), 0.0
@@ -52,7 +51,7 @@ def can_pause() -> bool:
     return getcurrent() in _PAUSED_S
 
 
-def wait_for(coroutine: Coroutine[Any, Any, T]) -> T:
+def wait_for[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to its end, and return its result. Other tasks run while it waits."""
     token = CURRENT.set(Meter())  # the tasks that it starts inherit the meter, and cannot pause
     errors: list[BaseException] = []
@@ -81,7 +80,7 @@ class _PausingMeter(Meter):
             wait_for(self._time_slice.pause())
 
 
-def sliced(compute: Callable[[Any], T], argument: object) -> T:
+def sliced[T](compute: Callable[[Any], T], argument: object) -> T:
     """Below `with_pauses`, compute in time slices. Unlike with `in_slices`, the computation can call `wait_for`."""
     token = CURRENT.set(_PausingMeter())
     try:

@@ -8,7 +8,7 @@ steps to a meter instead. They first run `briefly`, without any pause. If that t
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from zkv.client.documents.async_metering import run_metered
 from zkv.core.client.steps import Steps
@@ -17,7 +17,6 @@ from zkv.gateway import limits
 from zkv.gateway.redis.protocol import limits as redis_limits
 from zkv.net import machine
 
-T = TypeVar("T")
 _SLICE_ROWS: Final = 2_000
 
 
@@ -37,7 +36,7 @@ class TimeSlice:
         self._end_s = machine.monotonic_s() + limits.TIME_SLICE_S
 
 
-async def in_time_slices(items: Iterable[T]) -> AsyncIterator[T]:
+async def in_time_slices[T](items: Iterable[T]) -> AsyncIterator[T]:
     """Iterate over the items. Other tasks run whenever the caller has worked on them for one time slice."""
     time_slice = TimeSlice()
     for item in items:
@@ -64,7 +63,7 @@ class _BriefMeter(Meter):
             raise NotBrief
 
 
-def briefly(compute: Callable[[Any], T], argument: object) -> T:
+def briefly[T](compute: Callable[[Any], T], argument: object) -> T:
     """Compute without a pause. Raises NotBrief from within the computation after BRIEF_S."""
     meter = _BriefMeter()
     meter.steps = redis_limits.BRIEF_STEPS
@@ -75,7 +74,7 @@ def briefly(compute: Callable[[Any], T], argument: object) -> T:
         CURRENT.reset(token)
 
 
-async def in_slices(compute: Callable[[Any], T], argument: object) -> T:
+async def in_slices[T](compute: Callable[[Any], T], argument: object) -> T:
     """Compute in time slices that alternate with other long computations. Other tasks can run at each step."""
 
     def steps() -> Steps[T]:
@@ -85,12 +84,12 @@ async def in_slices(compute: Callable[[Any], T], argument: object) -> T:
     return await run_metered(steps(), lambda request: asyncio.sleep(0))  # there is no request
 
 
-async def on_rows(count: int, compute: Callable[[Any], T], argument: object) -> T:
+async def on_rows[T](count: int, compute: Callable[[Any], T], argument: object) -> T:
     """Run a computation on `count` rows exactly once: at once if they are few, and otherwise in time slices."""
     return await in_slices(compute, argument) if count > _SLICE_ROWS else compute(argument)
 
 
-async def computed(compute: Callable[[Any], T], argument: object) -> T:
+async def computed[T](compute: Callable[[Any], T], argument: object) -> T:
     """Run a computation briefly. If it takes too long, run it again in time slices; so it must be repeatable."""
     with suppress(NotBrief):
         return briefly(compute, argument)

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import count
 from random import Random
-from typing import Final, TypeVar
+from typing import Final
 
 from zkv.client.aio import AsyncClient
 from zkv.client.async_app import AsyncApp
@@ -29,7 +29,6 @@ from zkv.lab.loads.tenants.watchers import Watchers
 from zkv.lab.loads.tenants.worker import Worker, is_caused_by_faults
 from zkv.net import machine
 
-T = TypeVar("T")
 _Use = Callable[[Billing, Call], Awaitable[bool]]  # it returns False if it was refused as a duplicate
 _UNKNOWN_MAX: Final = 3  # after so many calls of unknown effect, no call has a short timeout
 _HASTY_S: Final = (0.005, 0.1)
@@ -119,7 +118,7 @@ class Tenants(Load):
         self._numbers += 1
         return self._numbers // 3
 
-    async def _transact(self, billing: Billing, call: Call, run: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+    async def _transact[T](self, billing: Billing, call: Call, run: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
         """Run a transaction. The call keeps the statements of the last attempt."""
         before = call.statements[:]
 

@@ -3,7 +3,7 @@
 import asyncio
 import re
 from collections.abc import Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from zkv.backup.format import ArchivedRow, Content, Rows
 from zkv.backup.tenant_saving import save_tenant
@@ -24,7 +24,6 @@ from zkv.lab.loads.tenants.billing import Records
 from zkv.lab.loads.tenants.model import HOLDS_JOBS, YES, Copied, Dropped, Wrote
 from zkv.net import machine
 
-T = TypeVar("T")
 _SILENT_SHARE: Final = 0.3  # of the restores; they lose their lease before the switch
 _PAUSES_S: Final = (0, 0.2, 0.5)  # between a backup and its restore
 _DATA_PREFIX: Final = re.compile(tenants.PREFIX_PATTERN)
@@ -41,7 +40,7 @@ class Operator:
         self._upkeep = self._store.upkeep(app)
         self._loadings: list[Loading] = []
 
-    async def _run(self, steps: Steps[T]) -> T:
+    async def _run[T](self, steps: Steps[T]) -> T:
         return await run(self._client.ask, steps)
 
     async def clean_up(self) -> None:

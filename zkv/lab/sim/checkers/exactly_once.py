@@ -4,8 +4,8 @@ A sequence number identifies one operation, also when its shard is split. A shar
 operation, with a version that no other operation gets. A second application would therefore store another result.
 """
 
+from zkv.core.multiraft.interfaces import StateMachine
 from zkv.core.multiraft.multiraft import LocalReplica
-from zkv.core.multiraft.turn_state import M
 from zkv.core.raft.messages import Entry, EntryKind
 from zkv.core.shard.commands import Result
 from zkv.core.shard.records import decode_batch
@@ -21,7 +21,7 @@ class AppliedOnce:
     def __init__(self) -> None:
         self._results: dict[tuple[bytes, int], tuple[ShardId, Result]] = {}
 
-    def check(self, name: str, hosted: LocalReplica[M], entry: Entry) -> None:
+    def check[M: StateMachine](self, name: str, hosted: LocalReplica[M], entry: Entry) -> None:
         """Raise InvariantViolation if an operation of this applied entry had another result before, in any shard.
 
         Results that are seen for the first time are remembered. `name` is the node that has applied the entry.

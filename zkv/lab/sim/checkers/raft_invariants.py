@@ -26,8 +26,8 @@ from zlib import crc32
 
 from zkv.core.coordinator.admin.tables import dropping_tables
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.multiraft.interfaces import StateMachine
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
-from zkv.core.multiraft.turn_state import M
 from zkv.core.protocol.coordinator_group import GROUP
 from zkv.core.raft.eras import first_term_of_next_era
 from zkv.core.raft.membership import decode_membership
@@ -147,7 +147,7 @@ class RaftInvariants:
         if self.gathering is not None and coordinator.leads[0]:
             self.gathering.check((coordinator.name, coordinator.starts, coordinator.leads[1]), coordinator.core.driver)
 
-    def _check_replicas(self, process: Server, host: MultiRaft[M]) -> None:
+    def _check_replicas[M: StateMachine](self, process: Server, host: MultiRaft[M]) -> None:
         run = self._process_runs.get(process.name)
         if run is None or run.start != process.starts:
             run = self._process_runs[process.name] = _ProcessRun(process.starts)
@@ -174,7 +174,7 @@ class RaftInvariants:
         """Raise InvariantViolation if the client's shard map has gone back or has missed a change."""
         self.maps.follower((client.name, client.starts), client.router.map_cache.map)
 
-    def _check_replica(self, process: Server, hosted: LocalReplica[M], seen: _Seen) -> None:
+    def _check_replica[M: StateMachine](self, process: Server, hosted: LocalReplica[M], seen: _Seen) -> None:
         replica = hosted.replica
         voters = len(replica.membership.voters)
         group = self._groups.get(_group_of(hosted))
@@ -206,7 +206,7 @@ class RaftInvariants:
         if replica.membership.version:
             self._check_epoch(process, hosted, group)
 
-    def _check_lease(self, process: Server, hosted: LocalReplica[M]) -> None:
+    def _check_lease[M: StateMachine](self, process: Server, hosted: LocalReplica[M]) -> None:
         """If this leader holds a lease, raise InvariantViolation if another replica of its shard holds one too.
 
         It also raises if a later term had committed an entry before the leader's turn read the clock.
@@ -227,7 +227,9 @@ class RaftInvariants:
             holds = f"{process.name} holds a lease of term {replica.term}"
             raise InvariantViolation(f"shard {hosted.shard}: {holds}, but later terms have committed: {later}")
 
-    def _check_entries(self, process: Server, hosted: LocalReplica[M], group: _Group, first: int) -> None:
+    def _check_entries[M: StateMachine](
+        self, process: Server, hosted: LocalReplica[M], group: _Group, first: int
+    ) -> None:
         """Raise InvariantViolation if an entry after index `first` differs from its copy on another replica.
 
         By induction, it is enough to compare each entry's content and its predecessor's term.
@@ -243,7 +245,7 @@ class RaftInvariants:
                 raise InvariantViolation(f"{message} is {content}, but {known} on other nodes")
             before = entry.term
 
-    def _check_leader(self, process: Server, hosted: LocalReplica[M], group: _Group) -> None:
+    def _check_leader[M: StateMachine](self, process: Server, hosted: LocalReplica[M], group: _Group) -> None:
         replica = hosted.replica
         self.leaders_elected += 1
         self._world.log(f"{process.name}: leads shard {hosted.shard} in term {replica.term}")
@@ -261,7 +263,9 @@ class RaftInvariants:
                 message = f"shard {hosted.shard}: {process.name} leads in term {replica.term} without entry {index}"
                 raise InvariantViolation(f"{message} of term {known[0]}, which is committed (it has term {has})")
 
-    def _check_majority(self, process: Server, hosted: LocalReplica[M], group: _Group, seen: _Seen) -> None:
+    def _check_majority[M: StateMachine](
+        self, process: Server, hosted: LocalReplica[M], group: _Group, seen: _Seen
+    ) -> None:
         """Check that committed entries are on the disks of a majority of the voters.
 
         A membership change takes effect in the turn that applies it, so either set of voters may have committed. The
@@ -278,7 +282,7 @@ class RaftInvariants:
             holders = f"which is only on the disks of {' or '.join(minorities)}"
             raise InvariantViolation(f"shard {hosted.shard}: {process.name} committed {message}, {holders}")
 
-    def _missing_majority(self, hosted: LocalReplica[M], group: _Group, seen: _Seen) -> list[str]:
+    def _missing_majority[M: StateMachine](self, hosted: LocalReplica[M], group: _Group, seen: _Seen) -> list[str]:
         """If a majority has the committed entries on disk, record that and return an empty list.
 
         Otherwise describe, for each possible set of voters, which of them have the entries.
@@ -303,7 +307,7 @@ class RaftInvariants:
             minorities.append(f"{holders} of {[voter.node for voter in voters]}")
         return minorities
 
-    def _is_being_deleted(self, hosted: LocalReplica[M], group: _Group) -> bool:
+    def _is_being_deleted[M: StateMachine](self, hosted: LocalReplica[M], group: _Group) -> bool:
         """Whether the shard's replicas are being deleted: after a merge, or because the table was dropped.
 
         A table can be dropped before any map has shown a shard that was created by a split.
@@ -328,7 +332,7 @@ class RaftInvariants:
         folder = self._nodes[voter.node].machine.data_dir
         return folder.incarnation == voter.incarnation and voter.replica not in folder.expected_log.replicas
 
-    def _record_commit(self, hosted: LocalReplica[M], group: _Group, before: int) -> None:
+    def _record_commit[M: StateMachine](self, hosted: LocalReplica[M], group: _Group, before: int) -> None:
         replica = hosted.replica
         for index in range(max(before, replica.start.index) + 1, replica.committed + 1):
             term = replica.term_at(index)
@@ -342,7 +346,9 @@ class RaftInvariants:
                 raise InvariantViolation(f"{message} and with term {known[0]}")
         group.highest = max(group.highest, replica.committed)
 
-    def _check_applied(self, process: Server, hosted: LocalReplica[M], group: _Group, before: int) -> None:
+    def _check_applied[M: StateMachine](
+        self, process: Server, hosted: LocalReplica[M], group: _Group, before: int
+    ) -> None:
         replica = hosted.replica
         entries: tuple[Entry, ...] = replica.suffix(before)
         for entry in entries:
@@ -365,7 +371,7 @@ class RaftInvariants:
                     message = _applied(process, hosted, entry)
                     raise InvariantViolation(f"{message}: it repeats epoch {members.version}, which was {epoch}")
 
-    def _check_epoch(self, process: Server, hosted: LocalReplica[M], group: _Group) -> None:
+    def _check_epoch[M: StateMachine](self, process: Server, hosted: LocalReplica[M], group: _Group) -> None:
         """Raise InvariantViolation if other replicas had other members or another key range in the same epoch."""
         members, machine = hosted.replica.membership, hosted.machine
         known = group.epochs.get(members.version)
@@ -378,19 +384,19 @@ class RaftInvariants:
                 raise InvariantViolation(f"shard {hosted.shard}: {process.name} has range {key_range}, others {agreed}")
 
 
-def _is_promoted(hosted: LocalReplica[M]) -> bool:
+def _is_promoted[M: StateMachine](hosted: LocalReplica[M]) -> bool:
     """Whether an operator has made the replica the only voter, and it has not applied that yet."""
     members, info = hosted.replica.membership, hosted.descriptor
     is_alone = len(members.voters) == 1 and hosted.replica.term >= first_term_of_next_era(0)
     return is_alone and info is not None and info.membership != members
 
 
-def _group_of(hosted: LocalReplica[M]) -> tuple[ShardId, int]:
+def _group_of[M: StateMachine](hosted: LocalReplica[M]) -> tuple[ShardId, int]:
     """Each recovery by an operator begins a new Raft group."""
     return hosted.shard, hosted.replica.membership.version // RECOVERY_STEP
 
 
-def _applied(process: Server, hosted: LocalReplica[M], entry: Entry) -> str:
+def _applied[M: StateMachine](process: Server, hosted: LocalReplica[M], entry: Entry) -> str:
     return f"shard {hosted.shard}: {process.name} applied entry {entry.index} of term {entry.term}"
 
 

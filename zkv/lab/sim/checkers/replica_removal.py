@@ -9,8 +9,8 @@ from collections.abc import Callable, Mapping
 
 from zkv import limits
 from zkv.core.coordinator.state.state import CoordinatorState
+from zkv.core.multiraft.interfaces import StateMachine
 from zkv.core.multiraft.multiraft import LocalReplica
-from zkv.core.multiraft.turn_state import M
 from zkv.core.raft.log import ENTRY_OVERHEAD_BYTES
 from zkv.core.raft.messages import Entry, Member, Membership
 from zkv.ids import ShardId
@@ -26,7 +26,9 @@ class RemovalChecker:
         self._state = state
         self._nodes = nodes
 
-    def check(self, hosted: LocalReplica[M], before: Membership, after: Membership, entry: Entry) -> None:
+    def check[M: StateMachine](
+        self, hosted: LocalReplica[M], before: Membership, after: Membership, entry: Entry
+    ) -> None:
         """Raise InvariantViolation if the change removes a healthy voter while a remaining voter is not caught up.
 
         The leader has applied the change from `before` to `after` with `entry`.
@@ -50,7 +52,7 @@ class RemovalChecker:
         ]
         return bool(plans) and not any(plan.cause.is_repair and not plan.rolling_back for plan in plans)
 
-    def _is_caught_up(self, hosted: LocalReplica[M], voter: Member, index: int) -> bool:
+    def _is_caught_up[M: StateMachine](self, hosted: LocalReplica[M], voter: Member, index: int) -> bool:
         machine = self._nodes[voter.node].machine
         last_index = 0
         for folder in (machine.data_dir, *machine.lost_data_dirs):

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from random import Random
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from zkv.client.documents.aio import AsyncDatabase
 from zkv.client.documents.blocking import Scope, new_store
@@ -34,7 +34,6 @@ from zkv.lab.sim.crossed.gateways.orders import explained
 from zkv.lab.sim.crossed.scene import Event, Moment, Scene, Table
 from zkv.lab.sim.gateways.processes import GatewayProcesses
 
-T = TypeVar("T")
 DOCUMENT_TRANSACTIONS: Final = "document transactions"
 _DATABASE: Final = "moments"
 _WRITTEN: Final = ("left", "right")
@@ -175,7 +174,7 @@ class _Transactions(BorderedLoad):
         assert collection is not None
         return collection.prefixes[0]
 
-    def _ask(self, request: Request[T], *, timeout_s: Duration | None = None) -> Awaitable[T]:
+    def _ask[T](self, request: Request[T], *, timeout_s: Duration | None = None) -> Awaitable[T]:
         """Send a request. In some runs, replies lose their stamps, as if their leaders could give none."""
         is_read = isinstance(request, KeyRequest) and request.kind in (READ, SCAN) and request.level & STAMPED
         if isinstance(request, KeyRequest) and is_read and self.rng.random() < self._unstamped_share:

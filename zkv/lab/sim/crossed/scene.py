@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from random import Random
-from typing import Final, Protocol, TypeVar, cast
+from typing import Final, Protocol, cast
 
 from zkv.core.client.request import AdminRequest, Request
 from zkv.core.client.retry_policy import is_temporary
@@ -20,7 +20,6 @@ from zkv.lab.sim.report import Report
 from zkv.lab.sim.shortcut_callers import ShortcutCallers
 from zkv.lab.sim.testbed import Testbed
 
-T = TypeVar("T")
 WAIT_US: Final = 60 * SECOND  # for anything that must end once no fault prevents it
 _ADMIN_MS: Final = 3_000
 _DOUBLING_ROUND_TRIP_MS: Final = 75
@@ -177,7 +176,7 @@ class Scene:
         """Start to run the steps with the run's admin client, and return their operation without waiting for it."""
         return SimOperation(self.world, self.testbed.admin_client(), steps, lambda: self.lengthened_ms(_ADMIN_MS))
 
-    def complete(self, what: str, steps: Steps[T]) -> T:
+    def complete[T](self, what: str, steps: Steps[T]) -> T:
         """Run the steps with the admin client, advance the simulation until they end, and return their result.
 
         After a simulated minute, it raises an InvariantViolation that names `what`.
@@ -205,7 +204,7 @@ class Scene:
         return True
 
 
-def persist(new_request: Callable[[], Request[T]]) -> Steps[T]:
+def persist[T](new_request: Callable[[], Request[T]]) -> Steps[T]:
     """Send a request from `new_request`, and return its result. After a temporary error, pause and send another."""
     while True:
         try:

@@ -6,7 +6,7 @@ A transactional job increments a row of another key group, so its commit has two
 from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from zkv.core.apps.queues.dispatcher import Dispatcher
 from zkv.core.apps.queues.endings import Ending, Way
@@ -27,7 +27,6 @@ from zkv.lab.sim.crossed.scene import Scene
 from zkv.lab.sim.processes.operation import SimOperation
 from zkv.lab.sim.worker import SimWorker
 
-T = TypeVar("T")
 _APP: Final = "shop"
 _EFFECTS: Final = apps.app_prefix(_APP) + b"x.effects/."
 _options: Final = partial(task_options, max_attempts=1_000, backoff_s=0.001)
@@ -212,7 +211,7 @@ class AppTasks:
             ]
 
 
-def _persist(attempt: Callable[[], Steps[T]]) -> Steps[tuple[T, bool]]:
+def _persist[T](attempt: Callable[[], Steps[T]]) -> Steps[tuple[T, bool]]:
     """Repeat an operation until it succeeds. Return its result, and whether the first attempt did."""
     is_first = True
     while True:

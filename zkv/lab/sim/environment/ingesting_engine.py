@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Executor, Future
 from random import Random
-from typing import Final, TypeVar
+from typing import Final
 
 from zkv.core.shard.blocks import WrittenBlock
 from zkv.core.shard.key_layout import PinnedRange, WriteBatch
@@ -14,7 +14,6 @@ from zkv.storage.errors import EngineWaits
 from zkv.storage.ingestion import IngestingMemtable
 from zkv.storage.memory import MemoryEngine
 
-T = TypeVar("T")
 _FAILED_FILES: Final = 0.01  # the share of the calls that fail although the disk has space
 _SINGLE_ROWS: Final = 0.5  # the share of the batches whose rows count as blocks, so that more crashes meet an ingestion
 _LATE_BATCHES: Final = 0.02  # the share of the batches that come a minute later, which ends a pause of the ingestion
@@ -23,7 +22,7 @@ _LATE_BATCHES: Final = 0.02  # the share of the batches that come a minute later
 class _FlushExecutor(Executor):
     """Runs a flush at once, but reports a lack of space only in its result, as a thread does."""
 
-    def submit(self, fn: Callable[..., T], /, *args: object, **kwargs: object) -> Future[T]:
+    def submit[T](self, fn: Callable[..., T], /, *args: object, **kwargs: object) -> Future[T]:
         future: Future[T] = Future()
         try:
             future.set_result(fn(*args, **kwargs))

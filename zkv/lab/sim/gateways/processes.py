@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.lab.loads.driver import Refused
 from zkv.lab.loads.load import Load, WrongReply
@@ -13,7 +13,6 @@ from zkv.lab.sim.gateways.program import Program
 from zkv.lab.sim.processes.client import SimClient
 from zkv.lab.sim.report import Report
 
-T = TypeVar("T")
 _STEP_US = 300 * SECOND  # longer than any wait of a load
 
 
@@ -50,15 +49,15 @@ class GatewayProcesses:
     def _all_serve(self) -> bool:
         return all(gateway.is_serving for gateway in self.gateways)
 
-    def begin(self, coroutine: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
+    def begin[T](self, coroutine: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
         """Start a task in the program of the clients."""
         return self.program.loop.create_task(coroutine)
 
-    def complete(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def complete[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the program of the clients, and return its result when it has ended."""
         return self.wait_for(self.begin(coroutine))
 
-    def wait_for(self, task: "asyncio.Task[T]") -> T:
+    def wait_for[T](self, task: "asyncio.Task[T]") -> T:
         """Run the world until the task has ended, and return its result.
 
         Raises InvariantViolation after 300 simulated seconds, or if the task has raised WrongReply or Refused.

@@ -6,7 +6,7 @@ every turn, in the same order, and must have equal states after each shortcut tu
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import tee, zip_longest
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from zkv.core.message import Message
 from zkv.core.multiraft.kept_log import Contents, FileWork
@@ -26,8 +26,6 @@ from zkv.lab.sim.environment.storage import SimulatedStore
 from zkv.lab.sim.environment.world import InvariantViolation
 from zkv.lab.sim.processes.differences import first_difference
 from zkv.storage.memory import MemoryEngine
-
-T = TypeVar("T")
 
 
 class _Process(NodeIo, Protocol):
@@ -189,7 +187,7 @@ class NodeRecorder(_Actions):
     def _exchange_kept(self, loaded: Contents, bytes_max: int) -> FileWork | None:
         return self._call(lambda host: host.log_cache.kept.exchange(loaded, bytes_max))
 
-    def _call(self, work: Callable[[MultiRaft[ShardStateMachine]], T]) -> T:
+    def _call[T](self, work: Callable[[MultiRaft[ShardStateMachine]], T]) -> T:
         self.answers.background_work.append(work)
         result = work(self._host)
         self.done.append(("give the store", result))
@@ -301,7 +299,7 @@ class Twin:
         raise InvariantViolation(f"{process.name} differs from its twin in turn {process.turns}: {difference}")
 
 
-def _twice(messages: Iterable[T]) -> tuple[Iterable[T], Iterable[T]]:
+def _twice[T](messages: Iterable[T]) -> tuple[Iterable[T], Iterable[T]]:
     """Split an iterator of lazily decoded messages in two, so that the node and its twin can each read them all."""
     one, other = tee(messages) if messages else ((), ())
     return one, other

@@ -1,7 +1,7 @@
 """Queues and finds the jobs of a task in one tenant (rule 103)."""
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from zkv.core.apps.tasks.held import TaskJob
 from zkv.core.apps.tasks.jobs import Enqueued, Owner, TaskJobs
@@ -11,8 +11,6 @@ from zkv.core.apps.tenants.tenant import KnownTenants, Tenant
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.errors import ZkvError
-
-T = TypeVar("T")
 
 
 class TenantJobs:
@@ -46,7 +44,7 @@ class TenantJobs:
             found = yield from tenant.within(self._known, transaction)
         return self._jobs.of_tenant(tenant.partition, Owner(tenant.name, found.record.id, found.record.holds_jobs))
 
-    def reading(self, transaction: TransactionBuffer | None, read: Callable[[TaskJobs], Steps[T]]) -> Steps[T]:
+    def reading[T](self, transaction: TransactionBuffer | None, read: Callable[[TaskJobs], Steps[T]]) -> Steps[T]:
         """Read jobs, and then the tenant row again: the jobs of a dropped tenant vanish as finished ones do."""
         result = yield from read((yield from self.resolved(transaction)))
         if transaction is None:

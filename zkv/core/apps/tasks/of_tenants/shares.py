@@ -9,13 +9,12 @@ import heapq
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from zkv.core.apps.tasks.held import TaskJob
 from zkv.core.apps.tasks.queue_source import Offer
 from zkv.core.formats.tasks import tenant_in
 
-S = TypeVar("S")
 QUICK_MS: Final = 200
 _DOUBTS: Final = 64  # after a slow job, so that a tenant with jobs of both kinds is not quick
 
@@ -28,7 +27,7 @@ class _Account:
     doubts: int = 1
 
 
-class Division(Generic[S]):
+class Division[S]:
     """The `slots` of the tenants, by their sources. It `is_uneven` if a tenant gets one although it holds one."""
 
     def __init__(self) -> None:
@@ -79,7 +78,7 @@ class TenantShares:
             self._accounts.clear()
         return self._is_calm
 
-    def divide(self, offers: Mapping[S, Mapping[str, Offer]], slots: int) -> Division[S]:
+    def divide[S](self, offers: Mapping[S, Mapping[str, Offer]], slots: int) -> Division[S]:
         """Divide idle slots among the tenants of some sources, which are in the order of their turns.
 
         A tenant with unread jobs gets its whole share, so that no slow job takes a slot while they are read.
@@ -108,7 +107,7 @@ class TenantShares:
         self._give_in_turns(offers, pooled, division)
         return division
 
-    def _give_in_turns(self, offers: Mapping[S, Mapping[str, Offer]], slots: int, division: Division[S]) -> None:
+    def _give_in_turns[S](self, offers: Mapping[S, Mapping[str, Offer]], slots: int, division: Division[S]) -> None:
         """Give the pool to the first quick tenants. The first one with unread jobs gets what is left."""
         accounts, unread = self._accounts, list[tuple[S, str]]()
         for source, some in offers.items():

@@ -7,7 +7,7 @@ side by side. Otherwise the sources show each of their waiting tenants, and `sha
 
 from collections.abc import Mapping, Sequence
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 from zkv.core.apps.queues.settings import Surroundings
 from zkv.core.apps.queues.source import Exchanged, Parts, Plan
@@ -20,7 +20,6 @@ from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.steps import Steps
 from zkv.errors import ZkvError
 
-T = TypeVar("T")
 _TURN_JOBS: Final = 64
 _TURN_MS: Final = 100
 _AHEAD_MAX: Final = 16
@@ -188,7 +187,7 @@ def _part(source: TaskSource, parts: Parts[TaskJob]) -> Exchanged[TaskJob]:
     return parts[source]
 
 
-def _guarded(source: TaskSource, steps: Steps[T], parts: Parts[TaskJob]) -> Steps[T | None]:
+def _guarded[T](source: TaskSource, steps: Steps[T], parts: Parts[TaskJob]) -> Steps[T | None]:
     """The error of one source does not concern the others."""
     try:
         return (yield from steps)

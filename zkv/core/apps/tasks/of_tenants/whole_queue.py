@@ -5,7 +5,7 @@ Each function also takes a queue without tenants, and then adds at most one read
 
 import re
 from collections.abc import Callable, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from urllib.parse import unquote
 
 from zkv.core.apps.queues.rows import QueueRows
@@ -18,8 +18,6 @@ from zkv.core.client.steps import Steps
 from zkv.core.formats import apps, tenants
 from zkv.errors import InvalidRequest
 
-R = TypeVar("R", bound=QueueRows)
-T = TypeVar("T")
 _CURSOR: Final = re.compile(r"([0-9]{1,2})@(.*)", re.DOTALL)  # the number of a partition, and a cursor in it
 
 
@@ -30,7 +28,7 @@ class Chosen(NamedTuple):
     tenant_id: str = ""
 
 
-def parts_of(rows: R) -> Steps[list[R | TaskRows]]:
+def parts_of[R: QueueRows](rows: R) -> Steps[list[R | TaskRows]]:
     """Return the queue, followed by those of its partitions that have any row."""
     if not isinstance(rows, TaskRows) or not (yield from _has_tenants(rows)):
         return [rows]
@@ -39,7 +37,7 @@ def parts_of(rows: R) -> Steps[list[R | TaskRows]]:
     return [rows, *[part for part, is_used in zip(parts, used, strict=True) if is_used]]
 
 
-def part_of(rows: R, tenant: str) -> R | TaskRows:
+def part_of[R: QueueRows](rows: R, tenant: str) -> R | TaskRows:
     """Return the part that has the jobs of a tenant, or with "" the queue itself. Raises InvalidRequest."""
     return _tenants_part(rows, tenant) if tenant else rows
 
@@ -59,7 +57,7 @@ def choose(rows: QueueRows, tenant: str | None) -> Steps[Chosen]:
     return Chosen([_tenants_part(rows, tenant)], (yield from _id_of(rows.app, tenant)))
 
 
-def locate(rows: R, reference: str) -> Steps[tuple[R | TaskRows, str]]:
+def locate[R: QueueRows](rows: R, reference: str) -> Steps[tuple[R | TaskRows, str]]:
     """Return the part and the stored ID of the job with this `Record.reference`. Raises NoSuchTenant."""
     job_id, _, tenant = reference.partition("@")
     if not tenant or not isinstance(rows, TaskRows):
@@ -68,7 +66,7 @@ def locate(rows: R, reference: str) -> Steps[tuple[R | TaskRows, str]]:
     return part, (yield from _id_of(rows.app, unquote(tenant))) + job_id
 
 
-def across(
+def across[T](
     rows: TaskRows, cursor: str | None, step: Callable[[TaskRows, str | None], Steps[tuple[list[T], str | None]]]
 ) -> Steps[tuple[list[T], str | None]]:
     """Run a `step` that returns items and a cursor in the part that the `cursor` names, and in later empty ones."""

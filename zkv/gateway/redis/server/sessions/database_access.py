@@ -1,7 +1,7 @@
 """One connection's access to the databases outside an execution, as for KEYS, SCAN, FLUSHDB and WATCH."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from zkv.errors import ZkvError
 from zkv.gateway.redis.cluster.pubsub import Relay
@@ -14,7 +14,6 @@ from zkv.gateway.redis.model.key_scan_cursors import next_keys, sample_keys
 from zkv.gateway.redis.model.row_store import RowAddress, Rows
 from zkv.gateway.redis.model.scan_places import KeyPage
 
-T = TypeVar("T")
 _MARKERS_MAX: Final = 64  # the markers of one commit; a commit has at most so many shards
 
 
@@ -45,7 +44,7 @@ class Databases:
         """Count the keys of a database: of a small one at one moment, of a large one by the leaders' counts."""
         return await self._read(database, lambda rows: rows.count(database))
 
-    async def _read(self, database: int, read: Callable[[Rows], Awaitable[T]]) -> T:
+    async def _read[T](self, database: int, read: Callable[[Rows], Awaitable[T]]) -> T:
         self._rights.require_read(database)
         try:
             result = await read(self._executor.rows)

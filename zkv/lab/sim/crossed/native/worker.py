@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from math import ceil
-from typing import Final, TypeVar
+from typing import Final
 
 from zkv.core.client import operations as op
 from zkv.core.client.request import Request
@@ -19,7 +19,6 @@ from zkv.lab.sim.processes.client import SimClient
 from zkv.lab.sim.processes.operation import SimOperation
 from zkv.lab.sim.shortcut_callers import POLL_S
 
-T = TypeVar("T")
 _DEADLINES_MS: Final = (30, 300, 300, 1_000, 1_000, 1_000)
 _PAUSE_S: Final = 0.12  # between two rounds, on average
 _ERROR_PAUSE_S: Final = 0.2
@@ -123,7 +122,7 @@ class Worker:
             raise
         operation.ended_ns, operation.effect = self.scene.now_ns(), "done"
 
-    def write(self, operation: Operation, request: Request[T], rows: Sequence[Key] = ()) -> Steps[T]:
+    def write[T](self, operation: Operation, request: Request[T], rows: Sequence[Key] = ()) -> Steps[T]:
         """Send the request of an operation, and announce its acknowledgement.
 
         `rows` are the rows at which a shot may then be aimed, in the order of the request. The default is the written

@@ -221,13 +221,14 @@ class IoThread:
         running.add(None)  # a request is in neither collection for a moment
         for _ in range(min(len(inbox), _SUBMIT_MAX)):
             request, future, deadline_ms, submitted_ms = inbox.popleft()
+            may_go = True
             if isinstance(request, KeyRequest) and request.kind <= READ:
                 running.add(future)
                 if type(turn := request.token) is Turn:
                     request.token = None
-                    if not self._order.admit(turn, future, deadline_ms, submitted_ms):
-                        continue
-            submit(request, future, deadline_ms, submitted_ms)
+                    may_go = self._order.admit(turn, future, deadline_ms, submitted_ms)
+            if may_go:
+                submit(request, future, deadline_ms, submitted_ms)
         running.discard(None)
 
     def _on_all_woken(self) -> None:

@@ -1,6 +1,7 @@
 """Reads from the annotations of a queue's function what it takes."""
 
 import inspect
+from annotationlib import ForwardRef
 from collections.abc import Callable
 from functools import partial
 from types import SimpleNamespace
@@ -11,6 +12,7 @@ from zkv.client.client import Client
 from zkv.client.queues.aio import AsyncJob
 from zkv.client.queues.blocking import Job
 from zkv.client.tasks.definitions import require_no_generator
+from zkv.core.client.codecs.annotations import signature_of
 from zkv.core.client.codecs.value_codec import codec_for
 from zkv.errors import InvalidRequest
 
@@ -28,7 +30,7 @@ class JobFunction:
         job_type, client_type = (AsyncJob, AsyncClient) if self.is_async else (Job, Client)
         advice = f"let it take a value or a zkv.{job_type.__name__}, and optionally a zkv.{client_type.__name__}"
         try:
-            signature = inspect.signature(function)
+            signature = signature_of(function)
             kinds = _needed_annotations(function, signature)
             self.clients = [parameter for parameter, kind in kinds.items() if kind is client_type]
             signature.bind(None, **dict.fromkeys(self.clients))
@@ -51,13 +53,14 @@ def _needed_annotations(function: Callable[..., Any], signature: inspect.Signatu
     """Evaluate the types of the parameters. Those that the worker does not fill may be known only to type checkers."""
     kinds = {name: one.annotation for name, one in signature.parameters.items()}
     for index, one in enumerate(signature.parameters.values()):
-        if not isinstance(one.annotation, str):
+        if one.annotation in (None, one.empty):
             continue
         annotated = SimpleNamespace(__annotations__={one.name: one.annotation})
         try:
             kinds |= get_type_hints(annotated, _globals(function), include_extras=True)
         except NameError, AttributeError:
-            if index == 0 or one.annotation.removeprefix("zkv.") in ("Client", "AsyncClient"):
+            text = one.annotation.__forward_arg__ if isinstance(one.annotation, ForwardRef) else str(one.annotation)
+            if index == 0 or text.removeprefix("zkv.") in ("Client", "AsyncClient"):
                 raise
     return kinds
 

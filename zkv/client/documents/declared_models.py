@@ -8,6 +8,7 @@ import sys
 from collections.abc import Hashable
 from typing import Any, Final
 
+from zkv.core.client.codecs.annotations import annotations_of
 from zkv.core.formats import tenants
 
 _NAMESAKES_MAX: Final = 8  # a function can make another class of one name for each request; the latest ones count
@@ -78,4 +79,4 @@ def _text(model: Any) -> str:
     """Describe the fields of a class, without the addresses of its functions."""
     defaults = [getattr(model, name, None) for name in ("__pydantic_fields__", "__dataclass_fields__")]
     defaults += [getattr(model, "__struct_defaults__", ()), getattr(getattr(model, "__struct_config__", 0), "tag", 0)]
-    return re.sub(" at 0x[0-9a-f]+", "", repr([defaults, *(vars(one).get("__annotations__") for one in model.__mro__)]))
+    return re.sub(" at 0x[0-9a-f]+", "", repr([defaults, *map(annotations_of, model.__mro__)]))

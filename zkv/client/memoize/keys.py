@@ -16,6 +16,7 @@ from zkv.client.memoize.arguments import id_as_text, text_of, written
 from zkv.client.memoize.names import function_name
 from zkv.client.memoize.signatures import TAKEN, VARIADIC, declared_by, positional_names
 from zkv.client.memoize.spellings import members_in_annotations, spellings_of
+from zkv.core.client.codecs.annotations import signature_of
 from zkv.core.client.operations import key_bytes
 from zkv.core.formats import apps
 from zkv.errors import InvalidRequest
@@ -41,7 +42,7 @@ class CallKeys:
     ) -> None:
         if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise InvalidRequest(f"memoize needs a function that returns its result, not {function!r}")
-        if next(iter(inspect.signature(function).parameters), None) in ("self", "cls"):
+        if next(iter(signature_of(function).parameters), None) in ("self", "cls"):
             raise InvalidRequest("a method cannot be memoized", advice="memoize a function, and call it in the method")
         declared = declared_by(function)
         self._is_exact = declared.is_exact

@@ -7,6 +7,7 @@ from hashlib import blake2b
 from types import SimpleNamespace
 from typing import Any, get_type_hints
 
+from zkv.core.client.codecs.annotations import annotation_texts, annotations_of
 from zkv.core.client.codecs.object_state import layout_of
 from zkv.core.client.codecs.validation import declared_parts
 
@@ -19,7 +20,7 @@ def label_of(types: str, form: str) -> bytes:
 def return_type(function: Callable[..., Any]) -> Any:
     """Evaluate the return annotation alone, because the other types may be imported only for type checkers."""
     inner = inspect.unwrap(function)
-    result = SimpleNamespace(__annotations__={"return": getattr(inner, "__annotations__", {}).get("return", Any)})
+    result = SimpleNamespace(__annotations__={"return": annotations_of(inner).get("return", Any)})
     return get_type_hints(result, getattr(inner, "__globals__", {}), include_extras=True)["return"]
 
 
@@ -28,7 +29,7 @@ def result_types(function: Callable[..., Any], codec: object) -> str:
     try:
         return _described(codec, []) + _described(return_type(function), [])
     except NameError, AttributeError, TypeError, SyntaxError:  # a function with a codec needs no valid annotation
-        return _name(codec) + _name(getattr(function, "__annotations__", {}).get("return"))
+        return _name(codec) + _name(annotation_texts(inspect.unwrap(function)).get("return"))
 
 
 def _described(kind: Any, seen: list[object]) -> str:
@@ -40,7 +41,7 @@ def _described(kind: Any, seen: list[object]) -> str:
         parts = [field.annotation for field in fields.values()]
     elif isinstance(kind, EnumType):
         parts = [f"{name}={_name(member.value)}" for name, member in dict[str, Any](kind.__members__).items()]
-    names = (layout_of(kind).fields or [*getattr(kind, "__annotations__", ())]) if isinstance(kind, type) else ()
+    names = (layout_of(kind).fields or [*annotations_of(kind)]) if isinstance(kind, type) else ()
     return f"{_name(kind)}{names}[{','.join(_described(part, seen) for part in parts)}]"
 
 

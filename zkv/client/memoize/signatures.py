@@ -11,6 +11,7 @@ from types import FunctionType
 from typing import Any, Final, NamedTuple
 
 from zkv.client.memoize.forwarding import forwards_positions
+from zkv.core.client.codecs.annotations import signature_of
 
 VARIADIC: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 TAKEN: Final = "_taken_"  # with a number, it names an argument that a wrapper may take out of `*args`
@@ -65,9 +66,9 @@ def declared_by(function: Any) -> Declared:
         return _supplied(declared_by(function.func), len(function.args), function.keywords)
     if not hasattr(function, "__wrapped__"):
         is_decorated = hasattr(type(function).__call__, "__wrapped__")
-        return declared_by(function.__call__) if is_decorated else Declared(inspect.signature(function))
+        return declared_by(function.__call__) if is_decorated else Declared(signature_of(function))
     if type(function) is not FunctionType:
-        return Declared(inspect.signature(function), is_exact=False, keeps_positions=False)
+        return Declared(signature_of(function), is_exact=False, keeps_positions=False)
     # A bare copy has no `__signature__`, which `functools.wraps` takes over from the inner function.
     bare = FunctionType(function.__code__, {}, None, function.__defaults__, function.__closure__)
     bare.__kwdefaults__ = function.__kwdefaults__

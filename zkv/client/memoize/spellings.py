@@ -10,6 +10,7 @@ from typing import Any, Final, get_args, get_type_hints
 from uuid import UUID
 
 from zkv.client.memoize.arguments import id_as_text
+from zkv.core.client.codecs.annotations import annotations_of
 
 _INTEGER: Final = re.compile("0|-?[1-9][0-9]{0,99}")
 _UUID: Final = re.compile("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -35,7 +36,7 @@ def spellings_of(value: object, members: Iterable[Enum]) -> list[object]:
 def members_in_annotations(function: Callable[..., Any]) -> list[Enum]:
     """Return the members of the enums that the parameters of a function declare. A text does not show its enum."""
     inner, members = inspect.unwrap(function), list[Enum]()
-    for name, annotation in getattr(inner, "__annotations__", {}).items():
+    for name, annotation in annotations_of(inner).items():
         with suppress(NameError, AttributeError, TypeError, SyntaxError):  # it may be only for type checkers
             one = SimpleNamespace(__annotations__={name: annotation})
             kind = get_type_hints(one, getattr(inner, "__globals__", {}))[name]

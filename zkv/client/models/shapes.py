@@ -1,7 +1,6 @@
 """Reads annotations: which fields a model has, under which names they are stored, and what lies at a path."""
 
 import dataclasses
-import inspect
 from collections.abc import Callable, Collection, Iterator, Mapping
 from datetime import date, datetime
 from enum import Enum
@@ -13,6 +12,7 @@ import msgspec
 from bson import ObjectId
 
 from zkv.client.models.libraries import schema_of
+from zkv.core.client.codecs.annotations import annotations_of
 
 # These classes of pydantic only stand in annotations. Their values are ordinary dates and datetimes.
 _MARKERS: Final = {
@@ -223,7 +223,7 @@ def _fields(kind: Any) -> list[Field]:
     """List the fields of a model, whose shapes have its type arguments, and those that it gives to its bases."""
     fields = _declared_fields(own := class_of(kind))
     for base, bound in _bindings(own, get_args(kind)):
-        names = inspect.get_annotations(base).keys() if bound else ()
+        names = annotations_of(base).keys() if bound else ()
         fields = [
             one._replace(shape=Shape(*(_bound(hint, bound) for hint in one.shape.annotations)))
             if one.name in names

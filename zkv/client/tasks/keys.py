@@ -11,6 +11,7 @@ from typing import Any
 
 from zkv.client.memoize.arguments import id_as_text, written
 from zkv.client.tasks.signature import Call, TaskSignature
+from zkv.core.client.codecs.annotations import signature_of
 from zkv.core.client.codecs.object_state import parts_of
 from zkv.errors import InvalidRequest
 
@@ -35,7 +36,7 @@ def require_fitting_key(task: str, function: Callable[..., object], declared: Ta
     if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
         raise InvalidRequest(f"the key of task {task} is a coroutine or generator", advice="use a plain function")
     try:
-        signature = inspect.signature(function, follow_wrapped=False)  # a wrapper can supply an argument
+        signature = signature_of(function, follow_wrapped=False)  # a wrapper can supply an argument
     except TypeError, ValueError:  # some built-in functions have none
         return
     bind = signature.bind_partial if declared.is_variadic else signature.bind  # callers can pass further arguments

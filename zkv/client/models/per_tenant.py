@@ -23,8 +23,8 @@ from zkv.documents.store.layout.collection import Namespace
 
 
 def _in_current_tenant[C: type](handle: C) -> C:
-    """Decorate a class: each method of its last base, which is the ordinary handle, runs on `_bound()`."""
-    for name, member in vars(handle.__bases__[-1]).items():
+    """Decorate a class: each method of its `_ordinary` handle runs on `_bound()`."""
+    for name, member in vars(vars(handle)["_ordinary"]).items():
         if inspect.isfunction(member) and not name.startswith("_"):
             setattr(handle, name, _forwarded(member))
     return handle

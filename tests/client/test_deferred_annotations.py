@@ -12,6 +12,7 @@ from tests.client.models.memory_database import database
 from tests.documents.store.shop import Shop
 from zkv.client.memoize.labels import result_types, return_type
 from zkv.client.memoize.spellings import members_in_annotations
+from zkv.client.migrations.queues import _unusable_tasks
 
 
 class Color(Enum):
@@ -53,7 +54,7 @@ def test_missing_return_types_give_different_labels() -> None:
 def test_types_of_a_task_and_its_key_can_follow_them() -> None:
     key = "def key(price: Later) -> Missing: return price.cents"
     names = module(f"{key}\n@app.task(key=key, concurrency=1)\ndef f(price: Later): ...\nLater = Price")
-    assert names["f"]._definition.signature.required == ["price"]
+    assert [*_unusable_tasks(names["f"]._definition.app)] == []
 
 
 def test_structs_of_one_name_with_other_fields_stay_declared() -> None:

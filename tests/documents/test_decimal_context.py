@@ -19,7 +19,7 @@ from zkv.documents.expressions.compiler import OPERATORS
 from zkv.documents.values import encode_key
 from zkv.documents.values.keys import decoded_key
 
-SIGNALS = list(decimal.Context().traps)
+SIGNALS = list(decimal.DefaultContext.traps)
 CONTEXTS = {
     "all traps": decimal.Context(2, decimal.ROUND_UP, -2, 2, capitals=0, clamp=1, traps=SIGNALS),
     "no traps": decimal.Context(2, decimal.ROUND_DOWN, -2, 2, capitals=0, traps=[]),

@@ -57,6 +57,9 @@ _BASES: Final = re.compile(r"^ *class \w+(?:\[[^(\n]*?\])?\((.*?)\):", re.MULTIL
 _IMPORTS: Final = re.compile(r"^ *from (\S+) import (\([^)]*\)|[^#\n]*)", re.MULTILINE)
 # mypyc adds slots itself and rejects `slots=True`.
 _SLOTS: Final = re.compile(r"^(\s*@dataclass)(?:\(slots=True\)|(\(.*), slots=True|(\()slots=True, )", re.MULTILINE)
+# mypyc passes an error on to an awaited generator with three arguments. Python warns of that, and in a program that
+# turns warnings into errors, the warning would replace the error.
+_DEPRECATED_THROW: Final = "PyObject_CallFunctionObjArgs(_m, type, value, traceback, NULL)"
 # Modules with these patterns are not compiled. Messages are msgspec classes. Compiled modules do not support weak
 # references, async generators, generic dataclasses or `python -m`. mypyc 2.4 fails at a `__next__` that returns a
 # tuple, and at two compiled errors that have the same name in one function.
@@ -145,6 +148,8 @@ def extensions(scope: str) -> list[Extension]:
         options = ["--no-warn-unused-ignores"]  # packages without a wheel for this Python are missing
         level = os.environ.get("ZKV_COMPILE_LEVEL", "2")  # of the C compiler's optimization
         found = mypycify([*options, *files], opt_level=level, debug_level="0", multi_file=True, target_dir="c")
+        runtime = Path("c/misc_ops.c")
+        runtime.write_text(runtime.read_text().replace(_DEPRECATED_THROW, "PyObject_CallOneArg(_m, value)"))
     finally:
         os.chdir(_TREE)
     for extension in found:

@@ -88,7 +88,7 @@ class FormMatches(Matches):
         if self._query.sample:
             return None
 
-        def guarded[T](steps: "Steps[T]", is_checked: "Callable[[], bool] | None") -> "Steps[T]":
+        def guarded(steps: Steps[Any], is_checked: Callable[[], bool] | None) -> Steps[Any]:
             steps = self._guarded(opened.collection, [self._risks[id(self.plan)]], steps, is_checked)
             if "_id" in self._query.filter and self._text_ids is None and self._wants_any_of_id:
                 return self._searching_after_miss(opened.collection, steps)

@@ -6,11 +6,12 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from enum import Enum, EnumType
 from types import SimpleNamespace
-from typing import Any, Final, get_args, get_type_hints
+from typing import Any, Final, get_type_hints
 from uuid import UUID
 
 from zkv.client.memoize.arguments import id_as_text
 from zkv.core.client.codecs.annotations import annotations_of
+from zkv.core.client.codecs.validation import arguments_of, reachable
 
 _INTEGER: Final = re.compile("0|-?[1-9][0-9]{0,99}")
 _UUID: Final = re.compile("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -40,6 +41,6 @@ def members_in_annotations(function: Callable[..., Any]) -> list[Enum]:
         with suppress(NameError, AttributeError, TypeError, SyntaxError):  # it may be only for type checkers
             one = SimpleNamespace(__annotations__={name: annotation})
             kind = get_type_hints(one, getattr(inner, "__globals__", {}))[name]
-            enums: list[Any] = [part for part in (kind, *get_args(kind)) if isinstance(part, EnumType)]
+            enums: list[Any] = [part for part in reachable(kind, arguments_of) if isinstance(part, EnumType)]
             members += [member for enum in enums for member in enum if name != "return"]
     return members

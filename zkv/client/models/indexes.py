@@ -11,7 +11,7 @@ import msgspec
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.queries import Translation
 from zkv.client.models.readings import readings_of
-from zkv.client.models.shapes import Refused
+from zkv.client.models.shapes import Refused, alias_target
 from zkv.documents.methods import IndexKeys, index_spec, sort_fields
 from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
 from zkv.documents.store.index_builds.awaited_ttls import DeclaredTtls
@@ -159,6 +159,6 @@ def _allows_none(annotation: Any) -> bool:
         return any(map(_allows_none, arguments))
     if kind in (Annotated, Final):
         return any(map(_allows_none, arguments[:1]))
-    if hasattr(kind, "__value__"):  # an alias
-        return _allows_none(kind.__value__)
+    if target := alias_target(annotation):
+        return _allows_none(target)
     return kind in (None, NoneType, msgspec.UnsetType)

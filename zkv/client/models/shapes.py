@@ -97,7 +97,7 @@ class Shape:
     def items(self) -> "Shape":
         """The shape of the items of an array. It has no options if the value is no array."""
         arrays = [arguments for kind, arguments in self.options if kind is object or is_array(kind)]
-        return Shape(*(one for arguments in arrays for one in arguments or [Any] if one is not ...))
+        return _distinct([one for arguments in arrays for one in arguments or [Any] if one is not ...])
 
     @cached_property
     def entries(self) -> "Shape":
@@ -108,7 +108,7 @@ class Shape:
                 found.append(Any)
             elif _extends(kind, Mapping) and not has_fields(kind):
                 found.append(arguments[1] if len(arguments) == 2 else Any)
-        return Shape(*found)
+        return _distinct(found)
 
     @cached_property
     def keys(self) -> "Shape":
@@ -319,6 +319,19 @@ def _default(field: Any, missing: object) -> tuple[Any, bool]:
     )
 
 
+def _distinct(annotations: list[Any]) -> Shape:
+    """Return a shape with each annotation once. Otherwise that of a type that contains itself grows at each level."""
+    return Shape(*(one for place, one in enumerate(annotations) if one not in annotations[:place]))
+
+
+def alias_target(annotation: Any) -> Any:
+    """Return what an alias or a NewType stands for, with its type arguments. Any other annotation gives None."""
+    kind = get_origin(annotation) or annotation
+    target = getattr(kind, "__value__", None) or getattr(kind, "__supertype__", None)
+    bound = dict(zip(getattr(kind, "__type_params__", ()), get_args(annotation), strict=False))
+    return target and _bound(target, bound)
+
+
 def _options(annotation: Any) -> Iterator[tuple[Any, tuple[Any, ...]]]:
     kind, arguments = get_origin(annotation) or annotation, get_args(annotation)
     if kind in (Union, UnionType):
@@ -326,8 +339,8 @@ def _options(annotation: Any) -> Iterator[tuple[Any, tuple[Any, ...]]]:
             yield from _options(one)
     elif kind is Annotated or (kind is Final and arguments):
         yield from _options(arguments[0])
-    elif target := getattr(kind, "__value__", None) or getattr(kind, "__supertype__", None):  # an alias or NewType
-        yield from _options(_bound(target, dict(zip(getattr(kind, "__type_params__", ()), arguments, strict=False))))
+    elif target := alias_target(annotation):
+        yield from _options(target)
     elif isinstance(kind, TypeVar):
         for one in kind.__constraints__ or [kind.__bound__ or Any]:
             yield from _options(one)

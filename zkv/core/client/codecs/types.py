@@ -38,7 +38,7 @@ _JSON_CLASSES: Final = (dict, list, str, int, float)
 
 def is_type(codec: object) -> bool:
     """Whether this is a class, a form such as `list[int]`, or an alias of one."""
-    is_alias = any(hasattr(codec, name) for name in ALIAS_TARGETS)
+    is_alias = not {*ALIAS_TARGETS}.isdisjoint(dir(codec))  # `hasattr` would evaluate the alias
     return isinstance(codec, type) or get_origin(codec) is not None or is_alias
 
 
@@ -69,7 +69,10 @@ def json_functions(kind: Any) -> Functions:
 
 
 def _msgspec_functions(kind: Any) -> Functions:
-    info = msgspec.inspect.type_info(kind)
+    try:
+        info = msgspec.inspect.type_info(kind)
+    except RecursionError:
+        raise TypeError("an alias that refers to itself works only inside a pydantic model") from None
     for part in reachable(info, _required_parts):
         if isinstance(part, msgspec.inspect.CustomType) and not (_is_open(part) or _has_hook(part.cls)):
             raise TypeError(f"JSON cannot be decoded as {part.cls.__name__}")

@@ -28,8 +28,11 @@ class RejectedByValidator(msgspec.ValidationError):
 def validator_of(kind: Any) -> Check | None:
     """Return what checks a value that msgspec has decoded as this type, or None if nothing is left to check.
 
-    It raises msgspec.ValidationError.
+    It raises msgspec.ValidationError. This function raises TypeError for a constraint that it could not check.
     """
+    for part in reachable(kind, lambda one: [*declared_parts(one), *getattr(one, "__orig_bases__", ())]):
+        if _has_fields(generic := get_origin(part)) and _has_constraints(part):
+            raise TypeError(f"a constraint in a type argument of {generic.__name__} is not checked: put it on a field")
     classes = [part for part in reachable(kind, declared_parts) if _has_fields(part)]
     checks, whole = {one: list(_checks(one)) for one in classes}, _constraints(kind)
     if whole is None and not any(checks.values()):
@@ -82,10 +85,11 @@ def reachable(first: object, parts_of: Callable[[Any], Iterable[object]]) -> Ite
 
 def declared_parts(kind: Any) -> Iterable[object]:
     """The types of a class's fields, or the arguments of a form such as `list[int]`."""
-    return field_types(kind).values() if _has_fields(kind) else _arguments(kind)
+    return field_types(kind).values() if _has_fields(kind) else arguments_of(kind)
 
 
-def _arguments(kind: Any) -> Iterable[object]:
+def arguments_of(kind: Any) -> Iterable[object]:
+    """The types that an annotation is made of, also through an alias. The fields of a model are not among them."""
     if get_origin(kind) is not None:
         return get_origin(kind), *get_args(kind)
     if isinstance(kind, type) and issubclass(kind, dict):  # the values of a TypedDict do not know their class
@@ -167,22 +171,25 @@ def _unless_default(field: Any, value: object, check: Check) -> object:
 
 
 def _notes(hint: Any) -> list[object]:
-    return [note for part in reachable(hint, _arguments) if get_origin(part) is Annotated for note in get_args(part)]
+    return [note for part in reachable(hint, arguments_of) if get_origin(part) is Annotated for note in get_args(part)]
 
 
 def _converts(hint: Any) -> bool:
     """Whether the checks of an annotation are meant for raw input, or would make an instance again."""
-    configs = [getattr(part, "__pydantic_config__", {}) for part in reachable(hint, _arguments)]
+    configs = [getattr(part, "__pydantic_config__", {}) for part in reachable(hint, arguments_of)]
     return any(config.get("revalidate_instances") == "always" for config in configs) or any(
         type(note).__name__ in _TAKING_RAW_INPUT or getattr(note, "to_upper", None) or getattr(note, "to_lower", None)
         for note in _notes(hint)
     )
 
 
+def _has_constraints(hint: Any) -> bool:
+    return any(type(note).__module__.partition(".")[0] in ("pydantic", "annotated_types") for note in _notes(hint))
+
+
 def _constraints(hint: Any) -> Check | None:
     """Return the check of an annotation such as `list[PositiveInt]`. The classes in it have their own checks."""
-    notes = [] if _converts(hint) else _notes(hint)
-    if not any(type(note).__module__.partition(".")[0] in ("pydantic", "annotated_types") for note in notes):
+    if _converts(hint) or not _has_constraints(hint):
         return None
     # annotated_types alone checks nothing, and pydantic does not know each type.
     with suppress(ImportError), suppress(import_module("pydantic").PydanticUserError):

@@ -149,7 +149,8 @@ class Host:
         boot = uuid.uuid4()
         _write(self._directory / "boot_id", f"{boot}\n")
         self._group.mkdir()
-        variables = {"SOURCE": ROOT / "zkv", "PACKAGES": Path(pytest.__file__).parents[1], "PYTHON": sys.base_prefix}
+        python = os.path.realpath(sys.base_prefix)
+        variables = {"SOURCE": ROOT / "zkv", "PACKAGES": Path(pytest.__file__).parents[1], "PYTHON": python}
         variables |= {"PATH": "/usr/sbin:/usr/bin", "SYSTEMD": SYSTEMD, "DROPPED": _DROPPED, "BOOT": _BOOT}
         variables["WHEELS"] = self._site.wheels or ""
         isolated = f'exec setpriv --pdeathsig KILL unshare {_NAMESPACES} --fork --kill-child sh -ec "$BOOT"'

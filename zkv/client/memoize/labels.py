@@ -5,7 +5,7 @@ from collections.abc import Callable
 from enum import EnumType
 from hashlib import blake2b
 from types import SimpleNamespace
-from typing import Any, get_type_hints
+from typing import Any, Union, get_origin, get_type_hints
 
 from zkv.core.client.codecs.annotations import annotation_texts, annotations_of
 from zkv.core.client.codecs.object_state import layout_of
@@ -46,4 +46,6 @@ def _described(kind: Any, seen: list[object]) -> str:
 
 
 def _name(kind: object) -> str:
+    if kind is Union or get_origin(kind) is Union:
+        return "UnionType"  # stored labels have the name that `A | B` had before Python 3.14
     return repr(kind) if isinstance(kind, str | int) else getattr(kind, "__name__", type(kind).__name__)

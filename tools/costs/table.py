@@ -27,7 +27,7 @@ def obstacle() -> str:
     if sys.implementation.name != "cpython" or sys.version_info[:2] != _PYTHON:
         return "the table of costs is for CPython {}.{}, and other versions have other bytecodes".format(*_PYTHON)
     if is_compiled():
-        return "the compiled build runs no bytecodes that could be counted"
+        return "only the interpreted build runs bytecodes that can be counted"
     return "" if sys.platform == "linux" else "the simulated machine of the costs needs the epoll of Linux"
 
 

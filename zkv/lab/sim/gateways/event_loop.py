@@ -41,6 +41,9 @@ class SimulatedLoop:
         if not self._ready:
             return
         outer, before = asyncio._get_running_loop(), machine.replaced(self._machine)
+        outer_task = outer and asyncio.current_task()  # a thread has one current task for all its loops
+        if outer_task:
+            asyncio._leave_task(outer_task.get_loop(), outer_task)
         asyncio._set_running_loop(self._as_loop)
         self._is_running = True
         try:
@@ -53,6 +56,8 @@ class SimulatedLoop:
         finally:
             self._is_running = False
             asyncio._set_running_loop(outer)
+            if outer_task:
+                asyncio._enter_task(outer_task.get_loop(), outer_task)
             machine.replaced(before)
 
     def end(self) -> None:

@@ -67,6 +67,7 @@ def test_the_plot_shows_the_gains_that_are_not_refused(tmp_path: Path) -> None:
 
 @pytest.mark.release
 @pytest.mark.cluster
+@pytest.mark.interpreted  # compiled nodes cannot be slowed down
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
 def test_each_load_runs() -> None:
     words = f"-m tools.scaling --nodes 3 --rounds 1 --seconds 0.2 --slower 4 --quiet 1 --loads {' '.join(LOADS)}"

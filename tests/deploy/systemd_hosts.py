@@ -68,6 +68,7 @@ chmod +x "$bin/zkv"
 }
 _REAL_PIP = {
     "image/bin/python3.14": f'#!/bin/sh\nexec {os.path.realpath(sys.executable)} "$@"\n',
+    "image/bin/python3": '#!/bin/sh\nexec python3.14 "$@"\n',  # the manual of the last release calls this
     "etc/ssl/certs/ca-certificates.crt": trustme.CA().cert_pem.bytes().decode(),  # the client of S3 needs at least one
     "etc/pip.conf": "[global]\nno-index = true\nfind-links = /image/wheels\n",
 }

@@ -11,6 +11,7 @@ from tests.docs.pages import ROOT
 
 @pytest.mark.cluster
 @pytest.mark.release
+@pytest.mark.interpreted  # a compiled build does not count the commits in two phases
 def test_each_load_passes_its_checks_and_only_an_app_commits_in_one_phase() -> None:
     pytest.importorskip("psutil")
     options = "--drivers app,tasks,tables --callers 2 --jobs 200 --seconds 0.1 --warmup 0 --rounds 1"

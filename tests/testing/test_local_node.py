@@ -85,6 +85,7 @@ def without_default_cluster(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 @pytest.mark.cluster
+@pytest.mark.interpreted
 @pytest.mark.usefixtures("without_default_cluster")
 def test_app_follows_the_latest_open_node(tmp_path: Path) -> None:
     app = zkv.App("desk", timeout_s=30)
@@ -110,6 +111,7 @@ def test_app_follows_the_latest_open_node(tmp_path: Path) -> None:
 
 
 @pytest.mark.cluster
+@pytest.mark.interpreted
 @pytest.mark.usefixtures("without_default_cluster")
 def test_app_that_has_a_cluster_keeps_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def count(*address: str) -> int:

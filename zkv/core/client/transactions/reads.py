@@ -1,7 +1,7 @@
 """How a transaction reads rows and ranges: from the store, or in a repeated attempt under its reservation."""
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from zkv import limits
 from zkv.core.client import operations as ops
@@ -17,7 +17,7 @@ from zkv.errors import InvalidRequest
 class ReadValue(NamedTuple):
     """The value of a row when the transaction read it. `version` 0: there was no row."""
 
-    value: bytes | None
+    value: Any  # bytes or None, or a LargeValue if the client keeps headers; compiled code would check a narrower type
     version: int
 
 
@@ -104,4 +104,5 @@ def _pages_of(scan: Scan, table: str) -> Steps[list[ScanPage]]:
 
 def read_value(entry: VersionedValue | None) -> ReadValue:
     """Convert the result of `get_entry` to a ReadValue. A missing row has the value None and the version 0."""
-    return ReadValue(entry.value, entry.version) if entry is not None else ReadValue(None, 0)
+    found: Any = entry  # its value can be a LargeValue
+    return ReadValue(found.value, found.version) if entry is not None else ReadValue(None, 0)

@@ -1,6 +1,5 @@
 """The invoicing service goes from shared collections to tenants, and then through a second release."""
 
-import os
 import shutil
 import subprocess
 import sys
@@ -12,6 +11,7 @@ import pytest
 import zkv
 from tests.cluster.waits import wait_until
 from tests.examples.running_invoicing import SOURCE, Invoicing
+from tests.processes import importing_from_cwd
 from zkv.testing import Cluster
 from zkv.testing.ports import ClaimedPorts
 
@@ -42,7 +42,7 @@ class Release:
 
     def run(self, command: str) -> str:
         """Run Python with these arguments, and return its output."""
-        words, environment = [sys.executable, *command.split()], os.environ | {"ZKV_ADDRESS": self._address}
+        words, environment = [sys.executable, *command.split()], importing_from_cwd(ZKV_ADDRESS=self._address)
         done = subprocess.run(words, cwd=self._directory, env=environment, capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout

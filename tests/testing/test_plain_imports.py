@@ -9,7 +9,7 @@ import pytest
 
 import zkv
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.interpreted]  # a compiled build has a library outside the package
 
 TEST = """
 import sys

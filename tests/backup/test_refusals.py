@@ -58,7 +58,7 @@ def restore(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.
             pool.submit(write_and_close, writing, data)
             return command("-", key)
 
-    monkeypatch.setattr("zkv.cli.options.connected", connect)
+    monkeypatch.setattr("zkv.cli.backups.restore.LoadingClient", connect)
     return from_pipe if request.param == "pipe" else from_location
 
 

@@ -18,12 +18,14 @@ from tests.cluster.waits import wait_until
 from tests.small_disk import SmallDisk
 from zkv.backup.format import ArchivedRow, ArchivedTable, Header, HeaderWithQuotas, Rows
 from zkv.backup.restoring import Restore
+from zkv.backup.row_writer import RowWriter
 from zkv.backup.saving import write_archive
 from zkv.backup.staging import StagedTables
 from zkv.backup.tables import raise_versions
+from zkv.backup.tenant_writer import TenantWriter
 from zkv.cli.main import run
 from zkv.client.documents import blocking as documents
-from zkv.core.client import admin
+from zkv.core.client import admin, replies
 from zkv.core.protocol.quotas import Quota, WhenFull
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES
 from zkv.core.shardmap.messages import NodeState, Partitioner
@@ -209,6 +211,51 @@ def test_disk_that_is_full_before_or_during_the_load(
         set_full(False)
         assert run(words) == 0
         assert contents(client) == [SAVED, SAVED]
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize(
+    ("size", "owner", "step", "options"),
+    [
+        (1_000, RowWriter, "write", ["--replace"]),
+        (2_000_000, RowWriter, "write_part", ["--replace"]),
+        (1_000, TenantWriter, "write_jobs", ["--tenant", "shop/acme", "--as", "copy"]),
+    ],
+    ids=["rows", "large values", "jobs of a tenant"],
+)
+def test_restore_outlasts_a_disk_that_is_full_for_a_moment(
+    small_disk: SmallDisk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size, owner, step, options
+) -> None:
+    """Until a checkpoint, a fast load takes more space in the log than as rows. Here a file takes that space."""
+    run_step, record, events = getattr(owner, step), replies.record_rejection, []
+
+    def fill_and_run(*arguments):
+        if not events:
+            small_disk.fill(left=figure(cluster, "node1", "disk_reserve_bytes") - (4 << 20))
+            wait_until(lambda: shows_full(cluster, "node1"), "the node reports its disk")
+            events.append("filled")
+        return run_step(*arguments)
+
+    def record_and_make_room(part, effect, rule, detail):
+        record(part, effect, rule, detail)
+        if rule.error is zkv.OutOfDiskSpace and "refused" not in events:
+            small_disk.make_room()
+            events.append("refused")
+
+    with Cluster(nodes=1, data=small_disk.path / "data") as cluster, cluster.client(timeout_s=30) as client:
+        words, value = [str(tmp_path / "a.zkv"), "--address", cluster.address], os.urandom(size)
+        app = client.app("shop")
+        app.tenants.create("acme")
+        with app.tenant("acme"):
+            app.task(name="mail", per_tenant=True)(lambda: None).enqueue()
+        client.put("key", value)
+        assert run(["backup", *words]) == 0
+        monkeypatch.setattr(owner, step, fill_and_run)
+        monkeypatch.setattr(replies, "record_rejection", record_and_make_room)
+        assert run(["restore", *words, *options]) == 0
+        assert (events, client.get("key")) == (["filled", "refused"], value)
+        with app.tenant("copy" if "copy" in options else "acme"):
+            assert len(list(app.jobs())) == 1
 
 
 def test_disk_with_room_for_one_copy(small_disk: SmallDisk, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -147,7 +147,7 @@ def accepts(sites, monkeypatch):
 
     def restore(*words):
         with monkeypatch.context() as patch, suppress(AcceptedError):
-            patch.setattr("zkv.cli.options.connected", connect)
+            patch.setattr("zkv.cli.backups.restore.LoadingClient", connect)
             patch.setattr(Choice, "require_no_later_point", lambda *arguments: None)  # as if the chosen file were named
             assert run(["restore", *words, "--address", sites[0].address]) != 0
             return False

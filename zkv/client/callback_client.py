@@ -39,6 +39,10 @@ class CallbackClient:
         """The shard map by which requests are routed now, which can be outdated."""
         return self._sockets.router.map_cache.map
 
+    def wait_for_space(self) -> None:
+        """Let writes wait for a full disk to free space, within their timeout."""
+        self._sockets.router.wait_for_space()
+
     def submit(self, request: Request[object], done: Done) -> None:
         """Submit a request. A later turn calls `done`, by the deadline at the latest."""
         now = now_ms()  # the last turn may be long ago

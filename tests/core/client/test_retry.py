@@ -14,7 +14,17 @@ from zkv.core.client.request import WRITE, AtomicRequest
 from zkv.core.client.retry_policy import RULES
 from zkv.core.client.sending.frame_gate import HOLD_MS
 from zkv.core.shard.atomic_batch import ReleaseLocks
-from zkv.core.shard.commands import MAJORITY, REPLY_LIMIT, Delete, Put, ReadGroup, Reason, Rejected, WriteGroup
+from zkv.core.shard.commands import (
+    ABOVE_QUOTA,
+    MAJORITY,
+    REPLY_LIMIT,
+    Delete,
+    Put,
+    ReadGroup,
+    Reason,
+    Rejected,
+    WriteGroup,
+)
 from zkv.core.shard.request_groups import Group, GroupReply
 
 
@@ -258,6 +268,25 @@ def test_deletes_succeed_on_full_disk_beside_rejected_puts(cluster: FakeCluster)
     assert calls[0].outcome is True
     assert isinstance(calls[1].outcome, errors.Overloaded)
     assert calls[2].outcome == {second: True}
+
+
+def test_write_that_waits_for_space_is_applied_once(cluster: FakeCluster) -> None:
+    cluster.router.wait_for_space()
+    cluster.fault = reject(Reason.DISK_FULL, times=5)
+    assert cluster.result(ops.increment("k")) == 1
+    assert (len(numbers(cluster)), len(set(numbers(cluster))), len(cluster.effects)) == (6, 1, 1)
+
+
+@pytest.mark.parametrize(
+    ("detail", "kind", "attempts"),
+    [("the disk is full", errors.OutOfDiskSpace, range(9, 18)), (ABOVE_QUOTA, errors.QuotaExceeded, [1])],
+)
+def test_wait_for_space_ends_with_the_cause(cluster: FakeCluster, detail, kind, attempts) -> None:
+    cluster.router.wait_for_space()
+    cluster.fault = lambda _, group: Rejected(group.id, Reason.DISK_FULL, 0, detail)
+    error = cluster.result(ops.put("k", "v"), timeout_ms=5_000)
+    assert (type(error), error.effect) == (kind, "none")
+    assert len(numbers(cluster)) in attempts
 
 
 def test_too_large_read_group_is_divided(cluster: FakeCluster) -> None:

@@ -25,6 +25,7 @@ from zkv.cli.file_progress import progress
 from zkv.cli.interrupts import InterruptFlag
 from zkv.cli.render import is_terminal, note, print_json
 from zkv.client.callback_client import CallbackClient
+from zkv.client.loading import LoadingClient
 from zkv.core.formats.apps import partition_of
 from zkv.core.formats.tenant_spellings import portable_in_tenant
 from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, tune_malloc
@@ -121,7 +122,7 @@ def restore_archive(
     """
     with progress("rows checked", archive, archive.size) as report:
         checked = check(archive, selection, report, users=selection.is_all if users is None else users)
-    with o.connected(address, timeout_s) as client:
+    with LoadingClient(address, timeout_s) as client:
         cluster = cluster_name(client.shard_map().cluster)
         job = Restore(client, checked, timeout_s, replace=replace)
         for name in job.skipped:
@@ -180,6 +181,7 @@ def _write(job: Restore, archive: Archive, address: str, timeout_s: float) -> in
     try:
         job.prepare_tables()  # before the next client connects, whose map would otherwise have the dropped tables
         with job.begun(), CallbackClient(address, timeout_s=timeout_s) as driver, interruption:
+            driver.wait_for_space()
             driver.ready()
             with progress("rows restored", archive, archive.size) as report, interrupted_when(is_interrupted):
                 rows = job.write(archive, RowWriter(driver, is_interrupted), report)

@@ -46,10 +46,12 @@ from zkv.core.shard.grants.reservations import RESERVED
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.waiting.messages import Changed
 from zkv.core.shardmap.messages import Partitioner
-from zkv.errors import Conflict, NoSuchTable, QuotaExceeded
+from zkv.errors import Conflict, NoSuchTable, OutOfDiskSpace, QuotaExceeded
 
 _LAST_WAIT_MS: Final = 300  # less time is not worth another request
 _SLOW_MS: Final = 100  # a faster reply may have passed a queue of large ones
+_SPACE_PAUSE_MS: Final = 250  # at least; a node checks its disk twice a second
+_SPACE_SPARED_MS: Final = 1_000  # with less time left, the next attempt could end without a reply that names the disk
 _DIVIDED_PARTS_MAX: Final = 16  # a refused request group with more reads probably has small rows, and stays together
 
 
@@ -57,7 +59,7 @@ class ReplyHandler:
     """Matches each reply to its attempt, and then ends the parts of that attempt or retries them.
 
     Replies without an attempt go to the reservations, the read cache or the snapshots. `unexpected` counts the replies
-    that none of them knows.
+    that none of them knows. With `waits_for_space`, a write that a full disk refuses is repeated until its deadline.
     """
 
     def __init__(self, state: ClientState, read_views: ReadViews, reservations: ReservationCalls) -> None:
@@ -75,6 +77,7 @@ class ReplyHandler:
         self._window = state.window
         self._seen = state.seen
         self.unexpected = 0
+        self.waits_for_space = False
 
     def handle(self, address: str, message: ReplyFrame, now_ms: int) -> None:
         """End or retry the attempts that a node's frame answers, and note the node's map version and round trip.
@@ -296,12 +299,20 @@ class ReplyHandler:
             case RetryAction.FAIL if shared and rejection.reason is Reason.DISK_FULL:
                 part.alone = True  # a full table or disk refuses a whole request group for one write that adds data
                 self._routing.place(part, now_ms)
+            case RetryAction.FAIL if self.waits_for_space and rule.error is OutOfDiskSpace:
+                self._await_space(part, rule, rejection, now_ms)
             case RetryAction.FAIL if rejection.reason is Reason.DISK_FULL and _is_divisible(part):
                 self._place_cut(part, range(1, len(part.items)), now_ms)  # each row gets its own outcome
             case RetryAction.FAIL if rejection.reason is Reason.WRONG_CLUSTER and effect_of(part) == "none":
                 self._results.part_done(part, self._endpoints.rejection())
             case RetryAction.FAIL:
                 self._results.part_done(part, rejection_error(part, rejection.effect, rule))
+
+    def _await_space(self, part: SubRequest, rule: RetryRule, rejection: Rejected, now_ms: int) -> None:
+        if now_ms + _SPACE_SPARED_MS < part.request.deadline_ms:
+            self._backoff.back_off(part, now_ms, hint_ms=_SPACE_PAUSE_MS, wakeable=False)
+        else:
+            self._results.part_done(part, rejection_error(part, rejection.effect, rule))
 
     def _redirect(self, part: SubRequest, now_ms: int) -> None:
         """Queue the part again: at once, or after a pause if this makes more than REDIRECTS_MAX redirects."""

@@ -10,8 +10,8 @@ import pytest
 import zkv
 from tests.client.models.memory_database import database
 from tests.documents.store.shop import Shop
+from zkv.client.memoize.declared_enums import members_in_annotations
 from zkv.client.memoize.labels import result_types, return_type
-from zkv.client.memoize.spellings import members_in_annotations
 from zkv.client.migrations.queues import _unusable_tasks
 
 

@@ -2,15 +2,15 @@
 
 from dataclasses import dataclass
 from enum import Enum
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any, Literal, NamedTuple
 
 import pytest
-from pydantic import PositiveInt
+from pydantic import BaseModel, Field, PositiveInt
 
 import zkv
 from tests.client.models.memory_database import database
 from tests.documents.store.shop import Shop
-from zkv.client.memoize.spellings import members_in_annotations
+from zkv.client.memoize.declared_enums import members_in_annotations
 from zkv.client.models.shapes import Shape
 from zkv.core.client.codecs.value_codec import ValueCodec
 
@@ -36,6 +36,10 @@ type Paint = Color
 type Noted[T] = Annotated[T, "a note"]
 type Nested = int | list[Nested]
 type OfMissing = list[Missing]  # noqa: F821
+type PaintOrMissing = Color | Missing  # noqa: F821
+type Boxes[T] = list[Box[T]]
+type MoreBoxes[T] = Boxes[T] | None
+type Nothing = None
 
 
 @pytest.mark.parametrize("kind", [Paint, Paint | None, Noted[Color], Noted[Paint | None]], ids=str)
@@ -45,10 +49,48 @@ def test_invalidation_finds_the_enum_behind_an_alias(kind: Any) -> None:
     assert members_in_annotations(cached) == [Color.RED]
 
 
-def test_unique_index_takes_many_nones_that_the_argument_of_an_alias_allows() -> None:
+def test_invalidation_finds_a_local_enum_beside_a_missing_name() -> None:
+    size = Enum("size", "SMALL")
+
+    def cached(one: size | Missing, other: int) -> Color: ...  # noqa: F821
+
+    assert members_in_annotations(cached) == [size.SMALL]
+
+
+def beside_a_missing_name(color: Color | Missing): ...  # noqa: F821
+def in_quotes(color: "Color | Missing"): ...  # noqa: F821
+def in_partial_quotes(color: list["Color"] | Missing): ...  # noqa: F821
+def beside_an_alias_of_a_missing_name(color: Color | OfMissing): ...
+def in_an_alias_with_a_missing_name(color: PaintOrMissing): ...
+def beside_a_missing_module(color: missing.Paint[int] | Color | None): ...  # noqa: F821
+def as_a_literal(color: Literal[Color.RED]): ...
+def as_a_bound[C: Color](color: C): ...
+def as_a_constraint[C: (Color, Missing)](color: C): ...  # noqa: F821
+
+
+@pytest.mark.parametrize(
+    "cached",
+    [
+        beside_a_missing_name,
+        in_quotes,
+        in_partial_quotes,
+        beside_an_alias_of_a_missing_name,
+        in_an_alias_with_a_missing_name,
+        beside_a_missing_module,
+        as_a_literal,
+        as_a_bound,
+        as_a_constraint,
+    ],
+)
+def test_invalidation_finds_the_enum_in_any_part_of_an_annotation(cached) -> None:
+    assert members_in_annotations(cached) == [Color.RED]
+
+
+@pytest.mark.parametrize("kind", [Noted[str | None], str | Nothing], ids=str)
+def test_unique_index_takes_many_nones_that_an_alias_allows(kind: Any) -> None:
     @dataclass
     class User:
-        email: Noted[str | None] = None
+        email: kind = None
 
     users = database(Shop()).collection("users", User, indexes=[zkv.Index("email", unique=True)])
     users.insert_many([User(), User()])
@@ -67,6 +109,8 @@ def test_items_of_a_tuple_that_contains_itself_repeat_their_shape() -> None:
         (Box[PositiveInt], "type argument of Box"),
         (list[Box[list[PositiveInt]]], "type argument of Box"),
         (PositiveBox, "type argument of Box"),
+        (Boxes[PositiveInt], "type argument of Box"),
+        (MoreBoxes[PositiveInt], "type argument of Box"),
         (Nested, "refers to itself"),
         (OfMissing, "'Missing' is not defined"),
     ],
@@ -75,3 +119,29 @@ def test_items_of_a_tuple_that_contains_itself_repeat_their_shape() -> None:
 def test_type_that_cannot_be_checked_or_decoded_is_refused(kind: Any, cause: str) -> None:
     with pytest.raises(zkv.InvalidRequest, match=cause):
         ValueCodec("default", kind)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [(Box[Annotated[int, Field(description="cents")]], Box(1)), (Noted[PositiveInt], 1), (Boxes[int], [Box(1)])],
+    ids=str,
+)
+def test_type_without_an_unchecked_constraint_is_accepted(kind: Any, value: object) -> None:
+    codec = ValueCodec("default", kind)
+    assert codec.decode(b"key", codec.encode(b"key", value)) == value
+
+
+def test_model_with_an_unchecked_constraint_is_refused_at_its_declaration() -> None:
+    @dataclass
+    class Order:
+        count: Box[PositiveInt]
+
+    class CheckedOrder(BaseModel):
+        count: Box[PositiveInt]
+
+    shop = database(Shop())
+    with pytest.raises(zkv.InvalidRequest, match="type argument of Box"):
+        shop.collection("orders", Order)
+    orders = shop.collection("checked", CheckedOrder)
+    orders.insert_one(CheckedOrder(count=Box(1)))
+    assert orders.find_one({}).count == Box(1)

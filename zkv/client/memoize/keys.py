@@ -13,9 +13,10 @@ from typing import Any, Final, TypeAlias
 
 from zkv import limits
 from zkv.client.memoize.arguments import id_as_text, text_of, written
+from zkv.client.memoize.declared_enums import members_in_annotations
 from zkv.client.memoize.names import function_name
 from zkv.client.memoize.signatures import TAKEN, VARIADIC, declared_by, positional_names
-from zkv.client.memoize.spellings import members_in_annotations, spellings_of
+from zkv.client.memoize.spellings import spellings_of
 from zkv.core.client.codecs.annotations import signature_of
 from zkv.core.client.operations import key_bytes
 from zkv.core.formats import apps

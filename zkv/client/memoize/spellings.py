@@ -1,17 +1,12 @@
 """The other types in which callers can have the same id. An invalidation covers them all, so a hit costs no more."""
 
-import inspect
 import re
-from collections.abc import Callable, Iterable
-from contextlib import suppress
-from enum import Enum, EnumType
-from types import SimpleNamespace
-from typing import Any, Final, get_type_hints
+from collections.abc import Iterable
+from enum import Enum
+from typing import Final
 from uuid import UUID
 
 from zkv.client.memoize.arguments import id_as_text
-from zkv.core.client.codecs.annotations import annotations_of
-from zkv.core.client.codecs.validation import arguments_of, reachable
 
 _INTEGER: Final = re.compile("0|-?[1-9][0-9]{0,99}")
 _UUID: Final = re.compile("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -32,15 +27,3 @@ def spellings_of(value: object, members: Iterable[Enum]) -> list[object]:
 
         others.append(ObjectId(text))
     return [value, *[one for one in others if type(one) is not type(value)]]
-
-
-def members_in_annotations(function: Callable[..., Any]) -> list[Enum]:
-    """Return the members of the enums that the parameters of a function declare. A text does not show its enum."""
-    inner, members = inspect.unwrap(function), list[Enum]()
-    for name, annotation in annotations_of(inner).items():
-        with suppress(NameError, AttributeError, TypeError, SyntaxError):  # it may be only for type checkers
-            one = SimpleNamespace(__annotations__={name: annotation})
-            kind = get_type_hints(one, getattr(inner, "__globals__", {}))[name]
-            enums: list[Any] = [part for part in reachable(kind, arguments_of) if isinstance(part, EnumType)]
-            members += [member for enum in enums for member in enum if name != "return"]
-    return members

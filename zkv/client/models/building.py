@@ -13,7 +13,14 @@ import msgspec
 from zkv.client.models.libraries import CoreSchema
 from zkv.client.models.shapes import Refused, fields_in, is_pydantic
 from zkv.core.client.codecs.types import require_new_pydantic
-from zkv.core.client.codecs.validation import Check, declared_parts, reachable, validation_error, validator_of
+from zkv.core.client.codecs.validation import (
+    Check,
+    declared_parts,
+    reachable,
+    require_checked_constraints,
+    validation_error,
+    validator_of,
+)
 from zkv.errors import InvalidRequest
 
 STORED_AS_TEXT: Final = (PurePath, IPv4Address, IPv6Address, IPv4Network, IPv6Network)
@@ -71,8 +78,17 @@ def _require_loadable(model: Any) -> None:
             if getattr(part, "__pydantic_complete__", False):
                 fields_in(part)
                 _pydantic_builder(part)
+        if not is_pydantic(model):
+            _require_checked(model)
     except Refused as error:
         raise InvalidRequest(f"{model.__name__} cannot be a model: {error}", advice=error.advice) from None
+
+
+def _require_checked(model: Any) -> None:
+    try:
+        require_checked_constraints(model)
+    except TypeError as error:
+        raise InvalidRequest(f"{model.__name__} cannot be a model: {error}") from None
 
 
 def _validated(validator: Any, by_name: bool | None, plain: Any) -> Any:

@@ -13,6 +13,7 @@ from bson import ObjectId
 
 from zkv.client.models.libraries import schema_of
 from zkv.core.client.codecs.annotations import annotations_of
+from zkv.core.client.codecs.validation import ALIAS_TARGETS
 
 # These classes of pydantic only stand in annotations. Their values are ordinary dates and datetimes.
 _MARKERS: Final = {
@@ -327,7 +328,7 @@ def _distinct(annotations: list[Any]) -> Shape:
 def alias_target(annotation: Any) -> Any:
     """Return what an alias or a NewType stands for, with its type arguments. Any other annotation gives None."""
     kind = get_origin(annotation) or annotation
-    target = getattr(kind, "__value__", None) or getattr(kind, "__supertype__", None)
+    target = next((getattr(kind, name) or NoneType for name in ALIAS_TARGETS if hasattr(kind, name)), None)
     bound = dict(zip(getattr(kind, "__type_params__", ()), get_args(annotation), strict=False))
     return target and _bound(target, bound)
 

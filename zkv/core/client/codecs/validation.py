@@ -10,7 +10,7 @@ from copy import copy
 from functools import partial
 from importlib import import_module
 from inspect import signature
-from typing import Annotated, Any, Final, NewType, TypeAlias, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, NewType, TypeAlias, TypeAliasType, get_args, get_origin, get_type_hints
 
 import msgspec
 
@@ -30,9 +30,7 @@ def validator_of(kind: Any) -> Check | None:
 
     It raises msgspec.ValidationError. This function raises TypeError for a constraint that it could not check.
     """
-    for part in reachable(kind, lambda one: [*declared_parts(one), *getattr(one, "__orig_bases__", ())]):
-        if _has_fields(generic := get_origin(part)) and _has_constraints(part):
-            raise TypeError(f"a constraint in a type argument of {generic.__name__} is not checked: put it on a field")
+    require_checked_constraints(kind)
     classes = [part for part in reachable(kind, declared_parts) if _has_fields(part)]
     checks, whole = {one: list(_checks(one)) for one in classes}, _constraints(kind)
     if whole is None and not any(checks.values()):
@@ -54,6 +52,17 @@ def validator_of(kind: Any) -> Check | None:
             raise validation_error(error) from error
 
     return validate
+
+
+def require_checked_constraints(kind: Any) -> None:
+    """Raise TypeError if a type argument has a constraint, and can reach a generic class. Checks belong to a class."""
+    for part in reachable(kind, lambda one: [*declared_parts(one), *getattr(one, "__orig_bases__", ())]):
+        origin = get_origin(part)
+        in_alias = reachable(origin, arguments_of) if isinstance(origin, TypeAliasType) else ()
+        for generic in [origin, *[get_origin(one) for one in in_alias if getattr(one, "__parameters__", ())]]:
+            if _has_fields(generic) and any(map(_has_constraints, get_args(part))):
+                what = f"a constraint in a type argument of {generic.__name__} is not checked"
+                raise TypeError(f"{what}: put it on a field")
 
 
 def validation_error(error: Any) -> msgspec.ValidationError:
@@ -184,7 +193,8 @@ def _converts(hint: Any) -> bool:
 
 
 def _has_constraints(hint: Any) -> bool:
-    return any(type(note).__module__.partition(".")[0] in ("pydantic", "annotated_types") for note in _notes(hint))
+    notes = [note for note in _notes(hint) if type(note).__name__ != "FieldInfo" or getattr(note, "metadata", None)]
+    return any(type(note).__module__.partition(".")[0] in ("pydantic", "annotated_types") for note in notes)
 
 
 def _constraints(hint: Any) -> Check | None:

@@ -44,6 +44,43 @@ def test_held_call_delays_no_other_key_and_ends_with_the_client(server: FakeServ
     assert error.effect == "none"
 
 
+def delete_after_a_refused_call(many):
+    with pytest.raises(zkv.InvalidRequest):
+        many.get("k", timeout_s=-1)
+    return many.delete("k")
+
+
+@pytest.mark.parametrize(
+    "repeat",
+    [
+        lambda many: many.get("k"),
+        lambda many: many.mdelete(["j", "k"]),
+        lambda many: [many.append("log", "1"), many.append("log", "2"), many.delete("k")][-1],
+        delete_after_a_refused_call,
+    ],
+    ids=["read", "batch", "after calls that need no turn", "after a refused call"],
+)
+def test_first_repeated_key_follows_a_call_that_went_without_a_turn(server: FakeServer, repeat) -> None:
+    with zkv.connect(server.coordinator) as client:
+        client.put("k", "0")
+        silence(server, b"k")
+        many = client.pipeline()
+        first = many.put("k", "1", timeout_s=0.5)
+        for number in range(20):
+            many.put(f"other{number}", "1", timeout_s=0.5)
+        assert "an earlier call of the pipeline" in repeat(many).error().what
+        assert first.error().effect == "unknown"
+
+
+def test_calls_on_distinct_keys_get_no_turn_and_leave_nothing(server: FakeServer) -> None:
+    with zkv.connect(server.coordinator) as client, client.pipeline() as many:
+        for _ in range(2):
+            for number in range(100):
+                many.put(f"k{number}", "1")
+            many.wait()
+    assert (many._gives_turns, many._keys, many._without_turn) == (False, set(), {})
+
+
 def test_held_calls_wait_for_a_slow_one_and_end_with_it(server: FakeServer) -> None:
     with zkv.connect(server.coordinator) as client:
         client.put("k", "0")

@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Callable
 from types import GenericAlias, TracebackType
-from typing import Concatenate, Final, Self
+from typing import Any, Concatenate, Final, Self
 
 from zkv.client import guards
 from zkv.client.future import ResultFuture
@@ -14,7 +14,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.durations import Duration
 from zkv.core.client.key_order import Caller, turn_of
 from zkv.core.client.operations import Bytes, Level, Value
-from zkv.core.client.request import WRITE, KeyRequest, LongBatch, Request
+from zkv.core.client.request import READ, WRITE, KeyRequest, LongBatch, Request
 from zkv.errors import InvalidRequest
 
 OUTSTANDING_MAX: Final = 8_192  # to bound memory, a method then waits for the oldest result
@@ -42,7 +42,9 @@ class Pipeline:
         self._outstanding: deque[ResultFuture[object]] = deque()
         self._failed: deque[ResultFuture[object]] = deque()
         self._caller = Caller()
-        self._has_written = self._all_have_turns = False
+        self._has_written = self._is_ordered = self._gives_turns = False
+        self._without_turn: dict[object, KeyRequest[Any]] = {}  # outstanding calls on distinct keys, by their futures
+        self._keys: set[bytes] = set()  # of these calls
 
     def put(
         self,
@@ -106,27 +108,39 @@ class Pipeline:
     def _add[T](self, request: Request[T], timeout_s: Duration | None) -> ResultFuture[T]:
         if self._process.is_forked_child:  # the test spares each call a function call
             self._process.check()
+        distinct = None
         if isinstance(request, KeyRequest) and (self._has_written or request.kind == WRITE):
-            self._keep_order(request)
+            distinct = self._keep_order(request)
         outstanding = self._outstanding
         while outstanding and (outstanding[0].is_done or len(outstanding) >= OUTSTANDING_MAX):
             self._finish_oldest()
         future = self._ask(request, timeout_s=timeout_s)
+        if distinct is not None:
+            self._without_turn[future] = distinct
         outstanding.append(future)
         return future
 
-    def _keep_order[T](self, request: KeyRequest[T]) -> None:
-        """Give the request a Turn, or else let it wait for all earlier calls. No Turn follows a call without one.
+    def _keep_order[T](self, request: KeyRequest[T]) -> KeyRequest[T] | None:
+        """Make the request follow the earlier calls on its keys. Returns it if its one key is in no outstanding call.
 
-        The reads before the first write have none, because it would add a third to their time. Nor has a very long
-        batch, whose Turn would keep the I/O thread from other calls.
+        A Turn adds a third to the time of a call. So Turns begin with the first call that can share a key, and the
+        outstanding calls get theirs then. The reads before the first write get none. Nor does a very long batch, whose
+        Turn would keep the I/O thread from other calls. The next call waits for these two kinds instead.
         """
-        gets_turn = not isinstance(request, LongBatch) or len(request.rows) <= TURN_KEYS_MAX
-        if not (gets_turn and self._all_have_turns):
+        is_ordered = not isinstance(request, LongBatch) or len(request.rows) <= TURN_KEYS_MAX
+        if not (is_ordered and self._is_ordered):
             self.wait()
-        self._has_written, self._all_have_turns = True, gets_turn
-        if gets_turn:
+        self._has_written, self._is_ordered = True, is_ordered
+        if not self._gives_turns and is_ordered:
+            if request.single and request.kind <= READ and (key := ops.key_of(request.items[0])) not in self._keys:
+                self._keys.add(key)
+                return request
+            turns = [(turn_of(one, self._caller), future) for future, one in self._without_turn.items()]
+            self._caller.started = [(turn, future) for turn, future in turns if turn is not None]
+            self._gives_turns = True
+        if is_ordered:
             request.token = turn_of(request, self._caller)
+        return None
 
     def _finish_oldest(self) -> None:
         """Wait for the oldest request, remember it if it has failed, and remove it from the outstanding ones.
@@ -138,4 +152,6 @@ class Pipeline:
             while failed and failed[0].retrieved:
                 failed.popleft()
             failed.append(oldest)
+        if self._without_turn and (request := self._without_turn.pop(oldest, None)) is not None:
+            self._keys.discard(ops.key_of(request.items[0]))
         self._outstanding.popleft()

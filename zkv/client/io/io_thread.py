@@ -226,10 +226,15 @@ class IoThread:
                 running.add(future)
                 if type(turn := request.token) is Turn:
                     request.token = None
-                    may_go = self._order.admit(turn, future, deadline_ms, submitted_ms)
+                    may_go = self._admit(turn, future, deadline_ms, submitted_ms)
             if may_go:
                 submit(request, future, deadline_ms, submitted_ms)
         running.discard(None)
+
+    def _admit(self, turn: Turn, future: object, deadline_ms: int, submitted_ms: int) -> bool:
+        if turn.caller.started:
+            self._order.adopt(turn.caller, self._running)
+        return self._order.admit(turn, future, deadline_ms, submitted_ms)
 
     def _on_all_woken(self) -> None:
         """All waiting threads are awake. Wake the I/O thread if they have submitted requests since."""

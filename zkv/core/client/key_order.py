@@ -4,6 +4,7 @@ The router keeps no order: a read passes the writes in flight, and a write passe
 gets to the router only when the earlier calls on its keys have ended. Reads of a key overlap, and so do its increments.
 """
 
+from collections.abc import Container
 from typing import Any, Final, TypeAlias
 
 from zkv.core.client.operations import keys_of
@@ -21,12 +22,16 @@ Started: TypeAlias = tuple[Request[Any], Any, int, int]  # a request, its token,
 
 
 class Caller:
-    """One pipeline. Its thread sets `has_left` when it no longer waits, and then none of its held calls is sent."""
+    """One pipeline. Its thread sets `has_left` when it no longer waits, and then none of its held calls is sent.
 
-    __slots__ = ("has_left",)
+    Before it submits its first Turn, it sets `started`: a Turn and the token for each call that went without one.
+    """
+
+    __slots__ = ("has_left", "started")
 
     def __init__(self) -> None:
         self.has_left = False
+        self.started: list[tuple[Turn, object]] = []
 
 
 class Turn:
@@ -92,6 +97,14 @@ class KeyOrder:
         self.until_ms = 0
         self._latest_ms = 0  # the latest deadline of any call
         self._last: dict[_Row, _Group] = {}
+
+    def adopt(self, caller: Caller, running: Container[object]) -> None:
+        """Add the calls that a pipeline has `started` without a Turn, if they still run. They share no key."""
+        started, caller.started = caller.started, []
+        for turn, token in started:
+            if token in running:
+                may_run = self.admit(turn, token, turn.request.deadline_ms, 0)
+                assert may_run
 
     def admit(self, turn: Turn, token: object, deadline_ms: int, submitted_ms: int) -> bool:
         """Add a call, and return whether it may start now. Otherwise `end` starts or ends it later."""

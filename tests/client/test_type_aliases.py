@@ -1,8 +1,9 @@
 """A `type` statement, a type parameter or a class that refers to itself gives the right result, or names the cause."""
 
+import enum
 from dataclasses import dataclass
 from enum import Enum
-from typing import Annotated, Any, Literal, NamedTuple
+from typing import Annotated, Any, Literal, NamedTuple, TypedDict, Unpack
 
 import pytest
 from pydantic import BaseModel, Field, PositiveInt
@@ -27,6 +28,21 @@ class Box[T]:
 class PositiveBox(Box[PositiveInt]): ...
 
 
+@dataclass
+class WithDefault[T = PositiveInt]:
+    content: T
+
+
+@dataclass
+class WithBound[T: PositiveInt]:
+    content: T
+
+
+class Options(TypedDict):
+    color: Color
+    other: Missing  # noqa: F821
+
+
 class Tree(NamedTuple):
     left: Tree | None
     right: Tree | None
@@ -39,7 +55,9 @@ type OfMissing = list[Missing]  # noqa: F821
 type PaintOrMissing = Color | Missing  # noqa: F821
 type Boxes[T] = list[Box[T]]
 type MoreBoxes[T] = Boxes[T] | None
+type BoxWithDefault[T = PositiveInt] = Box[T]
 type Nothing = None
+type PaintOrInvalid = Color | enum.Missing | "Missing"  # noqa: F821
 
 
 @pytest.mark.parametrize("kind", [Paint, Paint | None, Noted[Color], Noted[Paint | None]], ids=str)
@@ -63,6 +81,13 @@ def in_partial_quotes(color: list["Color"] | Missing): ...  # noqa: F821
 def beside_an_alias_of_a_missing_name(color: Color | OfMissing): ...
 def in_an_alias_with_a_missing_name(color: PaintOrMissing): ...
 def beside_a_missing_module(color: missing.Paint[int] | Color | None): ...  # noqa: F821
+def beside_a_missing_attribute(color: "Color | enum.Missing"): ...
+def beside_a_missing_call(color: "Annotated[Color, missing.Query(gt=Missing + 1)]"): ...  # noqa: F821
+def beside_missing_items(color: Color, shape: tuple[*Missing]): ...  # noqa: F821
+def beside_quoted_missing_items(color: "Color | tuple[*Missing]"): ...  # noqa: F821
+def in_an_alias_that_fails(color: PaintOrInvalid): ...
+def in_keywords(**options: Unpack[Options]): ...
+def as_a_default[C = Color](color: C): ...
 def as_a_literal(color: Literal[Color.RED]): ...
 def as_a_bound[C: Color](color: C): ...
 def as_a_constraint[C: (Color, Missing)](color: C): ...  # noqa: F821
@@ -77,6 +102,13 @@ def as_a_constraint[C: (Color, Missing)](color: C): ...  # noqa: F821
         beside_an_alias_of_a_missing_name,
         in_an_alias_with_a_missing_name,
         beside_a_missing_module,
+        beside_a_missing_attribute,
+        beside_a_missing_call,
+        beside_missing_items,
+        beside_quoted_missing_items,
+        in_an_alias_that_fails,
+        in_keywords,
+        as_a_default,
         as_a_literal,
         as_a_bound,
         as_a_constraint,
@@ -111,6 +143,9 @@ def test_items_of_a_tuple_that_contains_itself_repeat_their_shape() -> None:
         (PositiveBox, "type argument of Box"),
         (Boxes[PositiveInt], "type argument of Box"),
         (MoreBoxes[PositiveInt], "type argument of Box"),
+        (WithDefault, "type argument of WithDefault"),
+        (WithBound, "type argument of WithBound"),
+        (BoxWithDefault, "type argument of Box"),
         (Nested, "refers to itself"),
         (OfMissing, "'Missing' is not defined"),
     ],

@@ -57,12 +57,21 @@ def validator_of(kind: Any) -> Check | None:
 def require_checked_constraints(kind: Any) -> None:
     """Raise TypeError if a type argument has a constraint, and can reach a generic class. Checks belong to a class."""
     for part in reachable(kind, lambda one: [*declared_parts(one), *getattr(one, "__orig_bases__", ())]):
-        origin = get_origin(part)
+        origin = get_origin(part) or part
         in_alias = reachable(origin, arguments_of) if isinstance(origin, TypeAliasType) else ()
         for generic in [origin, *[get_origin(one) for one in in_alias if getattr(one, "__parameters__", ())]]:
-            if _has_fields(generic) and any(map(_has_constraints, get_args(part))):
+            if _has_fields(generic) and any(map(_has_constraints, [*get_args(part), *_implied_arguments(origin)])):
                 what = f"a constraint in a type argument of {generic.__name__} is not checked"
                 raise TypeError(f"{what}: put it on a field")
+
+
+def _implied_arguments(generic: Any) -> list[object]:
+    """The defaults, bounds and choices of the type parameters of a class or alias. pydantic checks those of its own."""
+    implied: list[object] = []
+    for parameter in () if hasattr(generic, "__pydantic_validator__") else getattr(generic, "__parameters__", ()):
+        with suppress(NameError, AttributeError):  # it is only for type checkers, or no TypeVar
+            implied += [parameter.__default__, parameter.__bound__, *parameter.__constraints__]
+    return implied
 
 
 def validation_error(error: Any) -> msgspec.ValidationError:

@@ -258,6 +258,34 @@ def test_restore_outlasts_a_disk_that_is_full_for_a_moment(
             assert len(list(app.jobs())) == 1
 
 
+@pytest.mark.interpreted
+def test_interrupt_ends_the_wait_for_space(
+    small_disk: SmallDisk, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    prepare, record, refused = Restore.prepare_tables, replies.record_rejection, []
+
+    def prepare_and_fill(job: Restore) -> None:
+        prepare(job)
+        small_disk.fill(left=figure(cluster, "node1", "disk_reserve_bytes") - (4 << 20))
+        wait_until(lambda: shows_full(cluster, "node1"), "the node reports its disk")
+
+    def record_and_interrupt(part, effect, rule, detail):
+        record(part, effect, rule, detail)
+        if rule.error is zkv.OutOfDiskSpace:
+            refused.append(part)
+            if len(refused) == 1:
+                signal.raise_signal(signal.SIGINT)
+
+    with Cluster(nodes=1, data=small_disk.path / "data") as cluster, cluster.client(timeout_s=30) as client:
+        fill(client)
+        monkeypatch.setattr(Restore, "prepare_tables", prepare_and_fill)
+        monkeypatch.setattr(replies, "record_rejection", record_and_interrupt)
+        assert run(restore_words(tmp_path, cluster.address)) == 130
+        assert "interrupted; no table was changed" in capsys.readouterr().err
+        assert max(map(refused.count, refused)) <= 3  # a part is also sent alone, and then cut into its rows
+        assert contents(client) == [OLD, OLD]
+
+
 def test_disk_with_room_for_one_copy(small_disk: SmallDisk, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     def stays_full() -> bool:  # the node frees its log meanwhile
         small_disk.fill(left=figure(cluster, "node1", "disk_reserve_bytes") - (4 << 20))

@@ -39,9 +39,9 @@ class CallbackClient:
         """The shard map by which requests are routed now, which can be outdated."""
         return self._sockets.router.map_cache.map
 
-    def wait_for_space(self) -> None:
-        """Let writes wait for a full disk to free space, within their timeout."""
-        self._sockets.router.wait_for_space()
+    def wait_for_space(self, is_interrupted: Callable[[], bool]) -> None:
+        """Let writes wait for a full disk to free space, within their timeout, unless `is_interrupted()`."""
+        self._sockets.router.wait_for_space(is_interrupted)
 
     def submit(self, request: Request[object], done: Done) -> None:
         """Submit a request. A later turn calls `done`, by the deadline at the latest."""

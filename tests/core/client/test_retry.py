@@ -271,7 +271,7 @@ def test_deletes_succeed_on_full_disk_beside_rejected_puts(cluster: FakeCluster)
 
 
 def test_write_that_waits_for_space_is_applied_once(cluster: FakeCluster) -> None:
-    cluster.router.wait_for_space()
+    cluster.router.wait_for_space(lambda: False)
     cluster.fault = reject(Reason.DISK_FULL, times=5)
     assert cluster.result(ops.increment("k")) == 1
     assert (len(numbers(cluster)), len(set(numbers(cluster))), len(cluster.effects)) == (6, 1, 1)
@@ -282,7 +282,7 @@ def test_write_that_waits_for_space_is_applied_once(cluster: FakeCluster) -> Non
     [("the disk is full", errors.OutOfDiskSpace, range(9, 18)), (ABOVE_QUOTA, errors.QuotaExceeded, [1])],
 )
 def test_wait_for_space_ends_with_the_cause(cluster: FakeCluster, detail, kind, attempts) -> None:
-    cluster.router.wait_for_space()
+    cluster.router.wait_for_space(lambda: False)
     cluster.fault = lambda _, group: Rejected(group.id, Reason.DISK_FULL, 0, detail)
     error = cluster.result(ops.put("k", "v"), timeout_ms=5_000)
     assert (type(error), error.effect) == (kind, "none")

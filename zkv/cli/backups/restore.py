@@ -28,6 +28,7 @@ from zkv.client.callback_client import CallbackClient
 from zkv.client.loading import LoadingClient
 from zkv.core.formats.apps import partition_of
 from zkv.core.formats.tenant_spellings import portable_in_tenant
+from zkv.errors import OutOfDiskSpace
 from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, tune_malloc
 
 
@@ -122,7 +123,8 @@ def restore_archive(
     """
     with progress("rows checked", archive, archive.size) as report:
         checked = check(archive, selection, report, users=selection.is_all if users is None else users)
-    with LoadingClient(address, timeout_s) as client:
+    interruption = InterruptFlag()
+    with LoadingClient(address, timeout_s, lambda: interruption.is_set) as client:
         cluster = cluster_name(client.shard_map().cluster)
         job = Restore(client, checked, timeout_s, replace=replace)
         for name in job.skipped:
@@ -137,7 +139,7 @@ def restore_archive(
             note(f"settings restored: {tuned}" if tuned else "zkv: the backup has no tuned settings")
         job.restore_users()
         with job.running():
-            rows = _write(job, archive, address, timeout_s)
+            rows = _write(job, archive, address, timeout_s, interruption)
     pauses = checked.pauses.union(*[app.pauses for app in checked.apps if not app.is_copy])
     if paused := len([key for key in pauses if not partition_of(key)]):  # partitions have copies
         note(f"zkv: paused queues of tasks: {paused}; `zkv queues --table documents` lists them")
@@ -167,12 +169,11 @@ def _confirm(job: Restore, checked: Checked) -> None:
         typer.confirm(f"Replace {', and '.join(lost)} by the backup of {created}?", abort=True, err=True)
 
 
-def _write(job: Restore, archive: Archive, address: str, timeout_s: float) -> int:
+def _write(job: Restore, archive: Archive, address: str, timeout_s: float, interruption: InterruptFlag) -> int:
     """Create the tables of a restore, write their rows, and return the number of rows.
 
     After Ctrl-C or SIGTERM, it prints how to complete the restore and raises typer.Exit.
     """
-    interruption = InterruptFlag()
 
     def is_interrupted() -> bool:
         return interruption.is_set
@@ -181,13 +182,15 @@ def _write(job: Restore, archive: Archive, address: str, timeout_s: float) -> in
     try:
         job.prepare_tables()  # before the next client connects, whose map would otherwise have the dropped tables
         with job.begun(), CallbackClient(address, timeout_s=timeout_s) as driver, interruption:
-            driver.wait_for_space()
+            driver.wait_for_space(is_interrupted)
             driver.ready()
             with progress("rows restored", archive, archive.size) as report, interrupted_when(is_interrupted):
                 rows = job.write(archive, RowWriter(driver, is_interrupted), report)
         if interruption.is_set:
             raise KeyboardInterrupt
-    except KeyboardInterrupt:
+    except (KeyboardInterrupt, OutOfDiskSpace) as error:
+        if isinstance(error, OutOfDiskSpace) and not interruption.is_set:
+            raise
         note(f"zkv: interrupted; {job.unfinished}")
         raise typer.Exit(o.INTERRUPTED) from None
     finally:

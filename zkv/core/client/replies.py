@@ -1,6 +1,6 @@
 """Handles replies: passes results to their callers, and follows the retry rule of each rejection."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from zkv.core.client.attempts import Attempt, SubRequest
@@ -59,7 +59,7 @@ class ReplyHandler:
     """Matches each reply to its attempt, and then ends the parts of that attempt or retries them.
 
     Replies without an attempt go to the reservations, the read cache or the snapshots. `unexpected` counts the replies
-    that none of them knows. With `waits_for_space`, a write that a full disk refuses is repeated until its deadline.
+    that none of them knows. While `waits_for_space()`, a write that a full disk refuses is repeated in its timeout.
     """
 
     def __init__(self, state: ClientState, read_views: ReadViews, reservations: ReservationCalls) -> None:
@@ -77,7 +77,7 @@ class ReplyHandler:
         self._window = state.window
         self._seen = state.seen
         self.unexpected = 0
-        self.waits_for_space = False
+        self.waits_for_space: Callable[[], bool] = lambda: False
 
     def handle(self, address: str, message: ReplyFrame, now_ms: int) -> None:
         """End or retry the attempts that a node's frame answers, and note the node's map version and round trip.
@@ -299,7 +299,7 @@ class ReplyHandler:
             case RetryAction.FAIL if shared and rejection.reason is Reason.DISK_FULL:
                 part.alone = True  # a full table or disk refuses a whole request group for one write that adds data
                 self._routing.place(part, now_ms)
-            case RetryAction.FAIL if self.waits_for_space and rule.error is OutOfDiskSpace:
+            case RetryAction.FAIL if rule.error is OutOfDiskSpace and self.waits_for_space():
                 self._await_space(part, rule, rejection, now_ms)
             case RetryAction.FAIL if rejection.reason is Reason.DISK_FULL and _is_divisible(part):
                 self._place_cut(part, range(1, len(part.items)), now_ms)  # each row gets its own outcome

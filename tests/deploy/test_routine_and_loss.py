@@ -26,7 +26,8 @@ pytestmark = [pytest.mark.release, pytest.mark.cluster, pytest.mark.timeout(1800
 
 S3 = f"from tests.backup.s3_mock import MockS3; MockS3(('{OPERATOR}', 9000)).serve_forever()"
 AS_ADMIN = ". zkv-cluster/admin.env;"
-AS_APP = "export ZKV_ADDRESS='zkv://shop:password@zkv1:7400,zkv2:7400,zkv3:7400/?keys=zkv-cluster/clients/client.keys';"
+APP_ADDRESS = "zkv://shop:password@zkv1:7400,zkv2:7400,zkv3:7400/?keys=zkv-cluster/clients/client.keys"
+AS_APP = f"export ZKV_ADDRESS='{APP_ADDRESS}' PYTHONSAFEPATH=;"  # the app is in the working directory
 AS_SERVICE = 'set -a; eval "$(grep -v ^OPTIONS= /etc/zkv/backups.env)"; PATH=/opt/zkv/bin;'
 
 
@@ -75,7 +76,7 @@ class Operator:
     def restart_app(self, source: Path = ROOT) -> None:
         """Start the app and its worker with this release, and with the present keys."""
         self.stop_app()
-        before, start = self.orders(), f"{AS_APP} export PYTHONPATH={source} PYTHONSAFEPATH=; exec"
+        before, start = self.orders(), f"{AS_APP} export PYTHONPATH={source}; exec"
         starts = self.worker_starts()
         self.app = [
             self.start(f"{start} python -c 'from ordering_app import *; place_orders()' >> orders"),

@@ -21,6 +21,7 @@ _OTHER_KEY = b"other"
 _TIMEOUT_S = 60
 _P99_S_MAX = 0.1
 _KILL_AT = 0.4  # of the time that the undisturbed commit took
+_KILLS_MAX = 5
 
 
 def read_until_stopped(address: str, pipe: Connection) -> None:
@@ -94,18 +95,26 @@ def undisturbed(cluster: Cluster, client: zkv.Client, options: argparse.Namespac
 
 
 def with_kill(cluster: Cluster, client: zkv.Client, options: argparse.Namespace, after_s: float) -> dict[str, bool]:
-    """Kill the leader of the commit's first key after this time. Returns the targets."""
-    leader = cluster.leader_of(b"b%08d" % 0, _TABLE)
-    kill = threading.Timer(after_s, cluster.kill, [leader])
-    effect = commit(client, b"b", options, kill)
-    was_amid = leader not in cluster.running()
-    kill.join()
-    rows = count(client, b"b")
-    allowed = {"done": [options.puts], "none": [0], "unknown": [0, options.puts]}[effect]
-    return {
-        f"{leader} was killed before the commit ended": was_amid,
-        f"with the kill: effect {effect}, {rows} rows": rows in allowed,
-    }
+    """Kill the leader of the commit's first key after this time. Returns the targets.
+
+    If the commit ends before the kill, another one follows with half the time.
+    """
+    targets: dict[str, bool] = {}
+    for attempt in range(_KILLS_MAX):
+        prefix = b"b%d" % attempt
+        leader = cluster.leader_of(b"%b%08d" % (prefix, 0), _TABLE)
+        kill = threading.Timer(after_s / 2**attempt, cluster.kill, [leader])
+        effect = commit(client, prefix, options, kill)
+        was_amid = leader not in cluster.running()
+        kill.join()
+        rows = count(client, prefix)
+        allowed = {"done": [options.puts], "none": [0], "unknown": [0, options.puts]}[effect]
+        targets[f"with kill {attempt + 1}: effect {effect}, {rows} rows"] = rows in allowed
+        if was_amid:
+            break
+        cluster.start(leader)
+        cluster.wait_until_whole()
+    return targets | {f"{leader} was killed before the commit ended": was_amid}
 
 
 def main() -> int:

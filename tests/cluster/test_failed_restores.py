@@ -258,7 +258,16 @@ def test_restore_outlasts_a_disk_that_is_full_for_a_moment(
             assert len(list(app.jobs())) == 1
 
 
+@pytest.fixture
+def _handled_sigint() -> Iterator[None]:
+    """A suite that runs as a background job inherits an ignored SIGINT."""
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+    yield
+    signal.signal(signal.SIGINT, previous)
+
+
 @pytest.mark.interpreted
+@pytest.mark.usefixtures("_handled_sigint")
 def test_interrupt_ends_the_wait_for_space(
     small_disk: SmallDisk, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

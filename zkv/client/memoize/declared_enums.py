@@ -11,7 +11,6 @@ from annotationlib import Format, ForwardRef, call_evaluate_function
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from enum import Enum, EnumType
-from functools import partial
 from typing import Any, Final, TypeAliasType, TypeVar, is_typeddict
 
 from zkv.core.client.codecs.annotations import annotation_texts, annotations_of
@@ -50,8 +49,8 @@ def _parts(kind: Any, scope: dict[str, Any]) -> Iterable[object]:
         return arguments_of(kind)
     parts: list[object] = []
     for lazy in filter(None, [getattr(kind, name, None) for name in _LAZY_PARTS]):
-        evaluate = partial(call_evaluate_function, lazy)
-        parts += [evaluate(Format.FORWARDREF), *_named(evaluate(Format.STRING), _scope_of(lazy, scope))]
+        value: object = call_evaluate_function(lazy, Format.FORWARDREF)
+        parts += [value, *_named(call_evaluate_function(lazy, Format.STRING), _scope_of(lazy, scope))]
     return parts
 
 

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 import zkv
+from tests.cluster.waits import wait_until
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
@@ -88,6 +89,7 @@ def test_row_of_a_conflict_is_reserved_at_the_first_attempt_of_the_same_function
 
     leader = zkv_cluster.leader_of("hot")
     with zkv_cluster.client() as client:
+        wait_until(lambda: not client.status()[leader]["reservations"], "the end of earlier tests' reservations")
         for function, now_s[0] in ((buy, 0), (buy, 1), (count_reservations, 1), (buy, 11)):
             client.transact(function)
     assert held == [0, 1, 1, 0, 0]

@@ -34,6 +34,11 @@ FAULTS = (
         Edit(_SHARD, "        self._rest(reservation, reservation.delays_since_ms, only_for_readers=False)\n", ""),
     ),
     _tested(
+        "extension begins a reservation",
+        "a holder overtakes a write that waits",
+        Edit(_SHARD, "if is_new and not (claims.keys or claims.ranges):", "if False:"),
+    ),
+    _tested(
         "rows that are read ahead are not validated",
         "a report shows half of a transaction",
         Edit("zkv/core/client/transactions/reserved_attempt.py", "    yield from ahead.validation()\n", ""),

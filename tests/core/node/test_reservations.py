@@ -113,6 +113,30 @@ def test_readers_share_a_key_and_an_older_writer_takes_it(leader: Leader) -> Non
     assert (leader.holders(), leader.figure("reservations")) == ([2, 3, 1], 1)
 
 
+@pytest.mark.parametrize("turns", [1, 2])
+def test_extension_behind_the_commit_leaves_no_reservation(leader: Leader, turns: int) -> None:
+    leader.send(reserve(1))
+    leader.send(end(1, 1), commit(1), ms=0 if turns == 1 else ROUND_MS)
+    leader.send(reserve(1, keys=()))
+    assert isinstance(leader.reply(1), Written)
+    assert (leader.figure("reservations"), leader.figure("reservation_bytes")) == (0, 0)
+
+
+def test_extension_does_not_let_a_waiting_holder_overtake_a_write(leader: Leader) -> None:
+    leader.send(reserve(1))
+    leader.send(write(1, Put(b"k", b"1"), Put(b"other", b"1")))
+    leader.send(reserve(2, keys=(b"other",)))
+    leader.send(structs.replace(reserve(2, keys=()), id=2_002))
+    leader.send(reserve(3, keys=(b"free",)))
+    assert leader.holders() == [1, 3]
+
+
+def test_extension_prolongs_a_reservation(leader: Leader) -> None:
+    leader.send(reserve(1), ms=limits.RESERVATION_MS * 3 // 4)
+    leader.send(reserve(1, keys=()), ms=limits.RESERVATION_MS * 3 // 4)
+    assert leader.figure("reservations") == 1
+
+
 def of_documents(holder: int, keys: tuple[bytes, ...] = KEY, *, is_only_shard: bool = True) -> StampedReserve:
     return StampedReserve(*structs.astuple(reserve(holder, keys=keys)), (), is_only_shard)
 

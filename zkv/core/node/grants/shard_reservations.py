@@ -155,6 +155,9 @@ class ShardReservations:
             claims = request.claims
             is_resting = bool(self._rests) and any(rest.holds_off(claims) for rest in self._rests)
             is_new = request.group.holder not in self.held  # otherwise those ahead may be waiting for its holder
+            if is_new and not (claims.keys or claims.ranges):  # it extends a reservation that has ended or not begun
+                self._deny(request)
+                continue
             is_behind = is_resting or (is_new and (ahead.excludes(claims) or any(map(claims.is_changed_by, writes))))
             if is_behind or not self._take(request, blocked):
                 self.waiting.append(request)

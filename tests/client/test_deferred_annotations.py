@@ -1,7 +1,6 @@
 """An annotation without quotes can name a type that is defined later, or is imported only for type checkers."""
 
 from dataclasses import dataclass
-from enum import Enum
 from typing import Any
 
 import msgspec
@@ -10,13 +9,8 @@ import pytest
 import zkv
 from tests.client.models.memory_database import database
 from tests.documents.store.shop import Shop
-from zkv.client.memoize.declared_enums import members_in_annotations
 from zkv.client.memoize.labels import result_types, return_type
 from zkv.client.migrations.queues import _unusable_tasks
-
-
-class Color(Enum):
-    RED = "red"
 
 
 @dataclass
@@ -33,10 +27,9 @@ def module(source: str) -> dict[str, Any]:
 @pytest.mark.parametrize("wrapper", ["", "@functools.cache", "@passes_on"])
 def test_cached_function_needs_only_its_return_type(wrapper: str) -> None:
     passes_on = "def passes_on(f): return functools.wraps(f)(lambda *args: f(*args))"
-    function = module(f"import functools\n{passes_on}\n{wrapper}\ndef f(a: Missing, b: Color) -> Price: ...")["f"]
+    function = module(f"import functools\n{passes_on}\n{wrapper}\ndef f(a: Missing, b: int) -> Price: ...")["f"]
     zkv.App("shop").memoize(ttl_s=1, name="f")(function)
     assert return_type(function) is Price
-    assert members_in_annotations(function) == [Color.RED]
 
 
 def test_missing_return_type_of_a_cached_function_needs_a_codec() -> None:

@@ -6,12 +6,12 @@ from collections import OrderedDict
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
-from enum import IntEnum
-from functools import cached_property, partial
-from itertools import product
+from enum import Enum, IntEnum
+from functools import cached_property, partial, wraps
+from itertools import permutations, product
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 from uuid import UUID
 
 import pytest
@@ -164,6 +164,62 @@ def test_invalidation_reaches_each_spelling_of_an_id() -> None:
             assert reaches(keys, (other, "10"), (one,))
             assert reaches(keys, (3, "4", one), ("3", 4, other))
     assert not any(reaches(keys, (1,), (other,)) for other in ("01", True, 1.0, 2))
+
+
+class Color(Enum):
+    RED = "red"
+    BLUE = "blue"
+
+
+def unannotated(color, size=1): ...
+def with_a_missing_name(color: Color | Missing, size: int = 1): ...  # noqa: F821
+def with_a_formatted_note(color: Annotated[Color, f"one of {len(Color):d}"], size: int = 1): ...
+def with_the_member_as_default(color=Color.RED, size=1): ...
+def with_the_value_as_default(color="red", size=1): ...
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        unannotated,
+        with_a_missing_name,
+        with_a_formatted_note,
+        with_the_member_as_default,
+        with_the_value_as_default,
+        partial(unannotated, size=2),
+        wraps(unannotated)(lambda *args: unannotated(*args)),
+    ],
+)
+def test_value_of_an_enum_reaches_its_member_whatever_the_annotation(function) -> None:
+    keys = CallKeys(function, "paint")
+    for member, other in permutations(Color):
+        assert all(reaches(keys, (one,), (called,)) for one, called in product([member, member.value], repeat=2))
+        assert not any(reaches(keys, (one,), (other,)) for one in (member, member.value))
+
+
+def test_enum_is_reached_beside_other_spellings() -> None:
+    def listing(item: int, color: object, level: object = Level.LOW, **more: object) -> None: ...
+
+    keys = CallKeys(listing, "listing")
+    spellings = list(product([7, "7"], [Color.RED, "red"], [Level.LOW, 1, "1"], [Color.BLUE, "blue"]))
+    for (*one, keyword), (*other, other_keyword) in product(spellings, repeat=2):
+        called = keys.of_call((*other,), {"tint": other_keyword})
+        assert {*called} & {*keys.to_invalidate((*one,), {"tint": keyword})}
+
+
+def test_ignored_proxy_beside_an_enum_is_not_evaluated() -> None:
+    class Lazy:
+        __class__ = property(lambda self: pytest.fail("the proxy has loaded its object"))
+
+    keys = CallKeys(unannotated, "paint", ignore=["size"])
+    assert reaches(keys, ("red", Lazy()), (Color.RED, Lazy()))
+
+
+def test_member_that_is_the_default_needs_no_further_key() -> None:
+    """Forms of a call with different keys would replace each other's result."""
+    keys = CallKeys(with_the_member_as_default, "paint")
+    assert keys.of_call((), {}) == keys.of_call((Color.RED,), {}) == keys.of_call((), {"color": Color.RED})
+    assert len(keys.of_call((), {})) == 2
 
 
 def test_int_by_annotation_is_one_key_that_also_reaches_its_text() -> None:

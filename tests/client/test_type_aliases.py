@@ -1,9 +1,7 @@
 """A `type` statement, a type parameter or a class that refers to itself gives the right result, or names the cause."""
 
-import enum
 from dataclasses import dataclass
-from enum import Enum
-from typing import Annotated, Any, Literal, NamedTuple, TypedDict, Unpack
+from typing import Annotated, Any, NamedTuple
 
 import pytest
 from pydantic import BaseModel, Field, PositiveInt
@@ -11,13 +9,8 @@ from pydantic import BaseModel, Field, PositiveInt
 import zkv
 from tests.client.models.memory_database import database
 from tests.documents.store.shop import Shop
-from zkv.client.memoize.declared_enums import members_in_annotations
 from zkv.client.models.shapes import Shape
 from zkv.core.client.codecs.value_codec import ValueCodec
-
-
-class Color(Enum):
-    RED = "red"
 
 
 @dataclass
@@ -38,84 +31,18 @@ class WithBound[T: PositiveInt]:
     content: T
 
 
-class Options(TypedDict):
-    color: Color
-    other: Missing  # noqa: F821
-
-
 class Tree(NamedTuple):
     left: Tree | None
     right: Tree | None
 
 
-type Paint = Color
 type Noted[T] = Annotated[T, "a note"]
 type Nested = int | list[Nested]
 type OfMissing = list[Missing]  # noqa: F821
-type PaintOrMissing = Color | Missing  # noqa: F821
 type Boxes[T] = list[Box[T]]
 type MoreBoxes[T] = Boxes[T] | None
 type BoxWithDefault[T = PositiveInt] = Box[T]
 type Nothing = None
-type PaintOrInvalid = Color | enum.Missing | "Missing"  # noqa: F821
-
-
-@pytest.mark.parametrize("kind", [Paint, Paint | None, Noted[Color], Noted[Paint | None]], ids=str)
-def test_invalidation_finds_the_enum_behind_an_alias(kind: Any) -> None:
-    def cached(color: kind) -> None: ...
-
-    assert members_in_annotations(cached) == [Color.RED]
-
-
-def test_invalidation_finds_a_local_enum_beside_a_missing_name() -> None:
-    size = Enum("size", "SMALL")
-
-    def cached(one: size | Missing, other: int) -> Color: ...  # noqa: F821
-
-    assert members_in_annotations(cached) == [size.SMALL]
-
-
-def beside_a_missing_name(color: Color | Missing): ...  # noqa: F821
-def in_quotes(color: "Color | Missing"): ...  # noqa: F821
-def in_partial_quotes(color: list["Color"] | Missing): ...  # noqa: F821
-def beside_an_alias_of_a_missing_name(color: Color | OfMissing): ...
-def in_an_alias_with_a_missing_name(color: PaintOrMissing): ...
-def beside_a_missing_module(color: missing.Paint[int] | Color | None): ...  # noqa: F821
-def beside_a_missing_attribute(color: "Color | enum.Missing"): ...
-def beside_a_missing_call(color: "Annotated[Color, missing.Query(gt=Missing + 1)]"): ...  # noqa: F821
-def beside_missing_items(color: Color, shape: tuple[*Missing]): ...  # noqa: F821
-def beside_quoted_missing_items(color: "Color | tuple[*Missing]"): ...  # noqa: F821
-def in_an_alias_that_fails(color: PaintOrInvalid): ...
-def in_keywords(**options: Unpack[Options]): ...
-def as_a_default[C = Color](color: C): ...
-def as_a_literal(color: Literal[Color.RED]): ...
-def as_a_bound[C: Color](color: C): ...
-def as_a_constraint[C: (Color, Missing)](color: C): ...  # noqa: F821
-
-
-@pytest.mark.parametrize(
-    "cached",
-    [
-        beside_a_missing_name,
-        in_quotes,
-        in_partial_quotes,
-        beside_an_alias_of_a_missing_name,
-        in_an_alias_with_a_missing_name,
-        beside_a_missing_module,
-        beside_a_missing_attribute,
-        beside_a_missing_call,
-        beside_missing_items,
-        beside_quoted_missing_items,
-        in_an_alias_that_fails,
-        in_keywords,
-        as_a_default,
-        as_a_literal,
-        as_a_bound,
-        as_a_constraint,
-    ],
-)
-def test_invalidation_finds_the_enum_in_any_part_of_an_annotation(cached) -> None:
-    assert members_in_annotations(cached) == [Color.RED]
 
 
 @pytest.mark.parametrize("kind", [Noted[str | None], str | Nothing], ids=str)

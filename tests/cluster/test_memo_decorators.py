@@ -1,6 +1,7 @@
 """No wrapper makes a memoized function return a stale result, or that of another call."""
 
 from collections.abc import Iterator
+from enum import Enum
 from functools import wraps
 from itertools import count
 from typing import Any
@@ -19,6 +20,10 @@ RUNS = count()
 def app() -> Iterator[Any]:
     with Cluster(nodes=1) as cluster, zkv.connect(cluster.address, timeout_s=30) as client:
         yield client.app("pages")
+
+
+class Color(Enum):
+    RED = "red"
 
 
 def with_db(function: Any) -> Any:
@@ -45,6 +50,20 @@ def test_each_spelling_hits_until_any_is_invalidated(app: Any, group: str | None
         assert results() == earlier
         page.invalidate(*args, **kwargs)
         later = results()
+        assert min(later) > max(earlier)
+        earlier = later
+
+
+@pytest.mark.parametrize("group", [None, "color"])
+@pytest.mark.parametrize("step", [1, -1])
+def test_enum_and_its_value_hit_until_either_is_invalidated(app: Any, group: str | None, step: int) -> None:
+    page = app.memoize(ttl_s=600, name=f"painted {group} {step}", group=group)(lambda color: next(RUNS))
+    spellings = [Color.RED, "red"][::step]
+    earlier = [*map(page, spellings)]
+    for spelling in spellings:
+        assert [*map(page, spellings)] == earlier
+        page.invalidate(spelling)
+        later = [*map(page, spellings)]
         assert min(later) > max(earlier)
         earlier = later
 

@@ -4,7 +4,8 @@ import inspect
 import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from functools import cache, lru_cache, partial
+from enum import EnumType
+from functools import lru_cache
 from hashlib import blake2b
 from inspect import Parameter
 from itertools import chain, count, product
@@ -13,10 +14,9 @@ from typing import Any, Final, TypeAlias
 
 from zkv import limits
 from zkv.client.memoize.arguments import id_as_text, text_of, written
-from zkv.client.memoize.declared_enums import members_in_annotations
 from zkv.client.memoize.names import function_name
 from zkv.client.memoize.signatures import TAKEN, VARIADIC, declared_by, positional_names
-from zkv.client.memoize.spellings import spellings_of
+from zkv.client.memoize.spellings import spellings_of, without_enum
 from zkv.core.client.codecs.annotations import signature_of
 from zkv.core.client.operations import key_bytes
 from zkv.core.formats import apps
@@ -35,7 +35,7 @@ class CallKeys:
     A reading has a second key without its defaults, which stays the same if the function gains an optional parameter.
     An invalidation also deletes the keys that the call has with other spellings of its ids, such as "7" for 7.
     An int that is annotated as `int` needs none, which keeps most invalidations at one key: a call that passes "7"
-    there has the keys of 7 too.
+    there has the keys of 7 too. A text does not show its enum, so a call with an enum also has the key of that text.
     """
 
     def __init__(
@@ -49,7 +49,6 @@ class CallKeys:
         self._is_exact = declared.is_exact
         self._signatures = declared.readings()
         self._shifted = declared.shifted()
-        self._members = cache(partial(members_in_annotations, function))  # the module can define an enum later
         self._parameters = declared.signature.parameters
         self._positional = positional_names(declared.signature)
         self._takes_keywords = any(one.kind is Parameter.VAR_KEYWORD for one in self._parameters.values())
@@ -77,8 +76,7 @@ class CallKeys:
         self._default_texts = {name: text_of(self._defaults[name]) for name in self._defaults.keys() - self._ignored}
         self._default_texts |= {ascii(name): text for name, text in self._default_texts.items()}  # see `_as_spelled`
         self._default_spellings = {
-            name: {*map(text_of, spellings_of(self._defaults[name], ()))}
-            for name in self._defaults.keys() - self._ignored
+            name: {*map(text_of, spellings_of(self._defaults[name]))} for name in self._defaults.keys() - self._ignored
         }
         self._default_spellings |= {ascii(name): texts for name, texts in self._default_spellings.items()}
         # A wrapper that takes leading arguments for itself passes each other one to an earlier parameter.
@@ -109,15 +107,20 @@ class CallKeys:
 
     def _keys_of(self, readings: list[_Reading], args: tuple[object, ...], kwargs: _Named) -> tuple[bytes, ...]:
         values, defaults, keys = (*args, *kwargs.values(), *self._defaults.values()), self._default_spellings, []
+        plain: tuple[object, ...] = ()
+        for value in values:
+            if isinstance(type(value), EnumType):  # an ignored proxy would run code for `isinstance(value, Enum)`
+                plain = tuple(map(without_enum, values))
+                break
         for reading in readings:
             texts = {name: text_of(_taken(values, place)) for name, place in reading.items()}
             if (key := self._key(texts)) == self.unstored and _FIRST_TAKEN in reading:
                 continue  # the argument is ignored, or else the other readings refuse it too
             keys.append(key)
             if defaults and key != self.unstored:
-                keys.append(
-                    self._key({name: text for name, text in texts.items() if text not in defaults.get(name, ())})
-                )
+                keys.append(self._without_defaults(texts))
+            if plain and key != self.unstored:
+                keys.append(self._without_defaults({name: text_of(_taken(plain, at)) for name, at in reading.items()}))
         if keys.count(self.unstored) == len(keys):
             for name, place in readings[0].items():
                 self._written(name, _taken(values, place))
@@ -126,6 +129,10 @@ class CallKeys:
                 keys += self._with_integers(readings[0], args, kwargs)
                 break
         return tuple(dict.fromkeys(keys))
+
+    def _without_defaults(self, texts: dict[str, str]) -> bytes:
+        defaults = self._default_spellings
+        return self._key({name: text for name, text in texts.items() if text not in defaults.get(name, ())})
 
     def form(self, args: tuple[object, ...], kwargs: _Named) -> str:
         """Return what a wrapper can see of a call beyond its key. That is "" if all arguments are positional."""
@@ -148,8 +155,7 @@ class CallKeys:
         choices = {
             at: spellings
             for at, value in enumerate((*args, *kwargs.values()))
-            if not (at in ignored or (at in integers and type(value) is int))
-            and (spellings := spellings_of(value, self._members()))[1:]
+            if not (at in ignored or (at in integers and type(value) is int)) and (spellings := spellings_of(value))[1:]
         }
         if prod(map(len, choices.values())) > limits.ID_COMBINATIONS_MAX:
             what = f"this call of {self.name} has too many ids to invalidate each as a number and as a text"
@@ -171,7 +177,7 @@ class CallKeys:
     def _with_integers(self, reading: _Reading, args: tuple[object, ...], kwargs: _Named) -> tuple[bytes, ...]:
         """Return the keys that a call would have with an int for each text of one that is annotated as `int`."""
         given = dict(enumerate((*args, *kwargs.values())))
-        spelled = {at: spellings_of(given.get(at), ())[1:] for at in map(reading.__getitem__, self._integers)}
+        spelled = {at: spellings_of(given.get(at))[1:] for at in map(reading.__getitem__, self._integers)}
         numbers = {at: one for at, others in spelled.items() for one in others if type(one) is int}
         return self._keys_of([reading], *_replaced(args, kwargs, numbers)) if numbers else ()
 

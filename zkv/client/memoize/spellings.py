@@ -1,8 +1,10 @@
-"""The other types in which callers can have the same id. An invalidation covers them all, so a hit costs no more."""
+"""The other types in which callers can have the same id.
+
+An invalidation covers those that follow from the id's text, so a hit costs no more. An enum does not follow from it.
+"""
 
 import re
-from collections.abc import Iterable
-from enum import Enum
+from enum import EnumType
 from typing import Final
 from uuid import UUID
 
@@ -13,11 +15,11 @@ _UUID: Final = re.compile("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _OBJECT_ID: Final = re.compile("[0-9a-f]{24}")
 
 
-def spellings_of(value: object, members: Iterable[Enum]) -> list[object]:
-    """Return the value, and then each int, str, UUID, ObjectId and one of these `members` that has the same text."""
+def spellings_of(value: object) -> list[object]:
+    """Return the value, and then each int, str, UUID and ObjectId that has the same text."""
     if isinstance(value, bool) or (text := id_as_text(value)) is None:
         return [value]
-    others: list[object] = [text, *[member for member in members if id_as_text(member) == text]]
+    others: list[object] = [text]
     if _INTEGER.fullmatch(text):
         others.append(int(text))
     elif _UUID.fullmatch(text):
@@ -27,3 +29,9 @@ def spellings_of(value: object, members: Iterable[Enum]) -> list[object]:
 
         others.append(ObjectId(text))
     return [value, *[one for one in others if type(one) is not type(value)]]
+
+
+def without_enum(value: object) -> object:
+    """Return the text of an enum whose value is an id, and any other value as it is."""
+    text = id_as_text(value) if isinstance(type(value), EnumType) else None
+    return value if text is None else text

@@ -36,7 +36,7 @@ FAULTS = (
     _tested(
         "extension begins a reservation",
         "a holder overtakes a write that waits",
-        Edit(_SHARD, "if is_new and not (claims.keys or claims.ranges):", "if False:"),
+        Edit(_SHARD, "if is_new and request.is_extension:", "if False:"),
     ),
     _tested(
         "rows that are read ahead are not validated",

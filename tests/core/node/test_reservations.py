@@ -119,7 +119,7 @@ def test_extension_behind_the_commit_leaves_no_reservation(leader: Leader, turns
     leader.send(end(1, 1), commit(1), ms=0 if turns == 1 else ROUND_MS)
     leader.send(reserve(1, keys=()))
     assert isinstance(leader.reply(1), Written)
-    assert (leader.figure("reservations"), leader.figure("reservation_bytes")) == (0, 0)
+    assert [*map(leader.figure, ["reservations", "reservation_bytes", "reservations_denied"])] == [0, 0, 0]
 
 
 def test_extension_does_not_let_a_waiting_holder_overtake_a_write(leader: Leader) -> None:

@@ -29,13 +29,15 @@ class ReservationCounts:
 class ReserveRequest:
     """A request without a reply. Once it has its keys, since `given_ms`, it waits for the log entries up to `index`.
 
-    Before `displaces_ms`, it lets a younger holder finish, unless that may be waiting for it.
+    Before `displaces_ms`, it lets a younger holder finish, unless that may be waiting for it. An extension claims
+    nothing, and only prolongs a reservation that its holder has.
     """
 
     def __init__(self, group: Reserve, route: ReplyRoute, now_ms: int, distance_ms: int) -> None:
         self.group = group
         self.route = route
         self.claims = claims_of(group)
+        self.is_extension = not (self.claims.keys or self.claims.ranges)
         self.size = memory_of(group)
         self.age = (group.began_ms, group.holder)  # the lower, the older
         self.lasts_ms = stretched_ms(limits.RESERVATION_MS, distance_ms)

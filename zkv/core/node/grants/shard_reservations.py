@@ -155,7 +155,7 @@ class ShardReservations:
             claims = request.claims
             is_resting = bool(self._rests) and any(rest.holds_off(claims) for rest in self._rests)
             is_new = request.group.holder not in self.held  # otherwise those ahead may be waiting for its holder
-            if is_new and not (claims.keys or claims.ranges):  # it extends a reservation that has ended or not begun
+            if is_new and request.is_extension:  # the reservation has ended, or has not begun
                 self._deny(request)
                 continue
             is_behind = is_resting or (is_new and (ahead.excludes(claims) or any(map(claims.is_changed_by, writes))))
@@ -363,5 +363,5 @@ class ShardReservations:
 
     def _deny(self, request: ReserveRequest) -> None:
         self._counts.size -= request.size
-        self._counts.denied += 1
+        self._counts.denied += 0 if request.is_extension else 1
         self._reply(request.route, Reserved(request.group.id, False))

@@ -1,7 +1,7 @@
 """A `type` statement, a type parameter or a class that refers to itself gives the right result, or names the cause."""
 
 from dataclasses import dataclass
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any, NamedTuple, TypedDict
 
 import pytest
 from pydantic import BaseModel, Field, PositiveInt
@@ -31,6 +31,13 @@ class WithBound[T: PositiveInt]:
     content: T
 
 
+class OfTexts(WithDefault[str]): ...
+
+
+class Options[T = PositiveInt](TypedDict):
+    count: T
+
+
 class Tree(NamedTuple):
     left: Tree | None
     right: Tree | None
@@ -42,6 +49,7 @@ type OfMissing = list[Missing]  # noqa: F821
 type Boxes[T] = list[Box[T]]
 type MoreBoxes[T] = Boxes[T] | None
 type BoxWithDefault[T = PositiveInt] = Box[T]
+type Counts[K, V = PositiveInt] = dict[K, V]
 type Nothing = None
 
 
@@ -72,7 +80,9 @@ def test_items_of_a_tuple_that_contains_itself_repeat_their_shape() -> None:
         (MoreBoxes[PositiveInt], "type argument of Box"),
         (WithDefault, "type argument of WithDefault"),
         (WithBound, "type argument of WithBound"),
-        (BoxWithDefault, "type argument of Box"),
+        (BoxWithDefault, "type argument of BoxWithDefault"),
+        (Options, "type argument of Options"),
+        (Counts[str], "type argument of Counts"),
         (Nested, "refers to itself"),
         (OfMissing, "'Missing' is not defined"),
     ],
@@ -85,7 +95,15 @@ def test_type_that_cannot_be_checked_or_decoded_is_refused(kind: Any, cause: str
 
 @pytest.mark.parametrize(
     ("kind", "value"),
-    [(Box[Annotated[int, Field(description="cents")]], Box(1)), (Noted[PositiveInt], 1), (Boxes[int], [Box(1)])],
+    [
+        (Box[Annotated[int, Field(description="cents")]], Box(1)),
+        (Noted[PositiveInt], 1),
+        (Boxes[int], [Box(1)]),
+        (WithDefault[str], WithDefault("a")),
+        (OfTexts, OfTexts("a")),
+        (BoxWithDefault[str], Box("a")),
+        (Counts[str, int], {"a": -1}),
+    ],
     ids=str,
 )
 def test_type_without_an_unchecked_constraint_is_accepted(kind: Any, value: object) -> None:

@@ -55,20 +55,33 @@ def validator_of(kind: Any) -> Check | None:
 
 
 def require_checked_constraints(kind: Any) -> None:
-    """Raise TypeError if a type argument has a constraint, and can reach a generic class. Checks belong to a class."""
-    for part in reachable(kind, lambda one: [*declared_parts(one), *getattr(one, "__orig_bases__", ())]):
+    """Raise TypeError for a constraint in a type argument that is omitted, or that can reach a generic class.
+
+    The checks of fields belong to a class, which does not know its arguments.
+    """
+    for part in reachable(kind, _written_parts):
         origin = get_origin(part) or part
         in_alias = reachable(origin, arguments_of) if isinstance(origin, TypeAliasType) else ()
-        for generic in [origin, *[get_origin(one) for one in in_alias if getattr(one, "__parameters__", ())]]:
-            if _has_fields(generic) and any(map(_has_constraints, [*get_args(part), *_implied_arguments(origin)])):
-                what = f"a constraint in a type argument of {generic.__name__} is not checked"
-                raise TypeError(f"{what}: put it on a field")
+        generics = [origin, *[get_origin(one) for one in in_alias if getattr(one, "__parameters__", ())]]
+        unchecked = [*filter(_has_fields, generics)] if any(map(_has_constraints, get_args(part))) else []
+        if any(map(_has_constraints, _implied_arguments(origin, len(get_args(part))))):
+            unchecked.append(origin)
+        if unchecked:
+            what = f"a constraint in a type argument of {unchecked[0].__name__} is not checked"
+            raise TypeError(f"{what}: put it on a field")
 
 
-def _implied_arguments(generic: Any) -> list[object]:
-    """The defaults, bounds and choices of the type parameters of a class or alias. pydantic checks those of its own."""
+def _written_parts(kind: Any) -> list[object]:
+    """The arguments, fields and bases of a type. `Box` is no part of `Box[int]`, because it would lack its argument."""
+    origin = get_origin(kind) or kind
+    return [*get_args(kind), *declared_parts(origin), *getattr(origin, "__orig_bases__", ())]
+
+
+def _implied_arguments(generic: Any, given: int) -> list[object]:
+    """The defaults, bounds and choices of the type parameters after the `given` ones. pydantic checks its own."""
     implied: list[object] = []
-    for parameter in () if hasattr(generic, "__pydantic_validator__") else getattr(generic, "__parameters__", ()):
+    parameters = () if hasattr(generic, "__pydantic_validator__") else getattr(generic, "__parameters__", ())
+    for parameter in parameters[given:] if isinstance(parameters, tuple) else ():  # `Union` has a descriptor there
         with suppress(NameError, AttributeError):  # it is only for type checkers, or no TypeVar
             implied += [parameter.__default__, parameter.__bound__, *parameter.__constraints__]
     return implied

@@ -62,13 +62,13 @@ def require_checked_constraints(kind: Any) -> None:
     for part in reachable(kind, _written_parts):
         origin = get_origin(part) or part
         in_alias = reachable(origin, arguments_of) if isinstance(origin, TypeAliasType) else ()
-        generics = [origin, *[get_origin(one) for one in in_alias if getattr(one, "__parameters__", ())]]
-        unchecked = [*filter(_has_fields, generics)] if any(map(_has_constraints, get_args(part))) else []
         if any(map(_has_constraints, _implied_arguments(origin, len(get_args(part))))):
-            unchecked.append(origin)
-        if unchecked:
-            what = f"a constraint in a type argument of {unchecked[0].__name__} is not checked"
-            raise TypeError(f"{what}: put it on a field")
+            what = f"a constraint in the default or bound of a type argument of {origin.__name__} is not checked"
+            raise TypeError(f"{what}: give that argument")
+        for generic in [origin, *[get_origin(one) for one in in_alias if getattr(one, "__parameters__", ())]]:
+            if _has_fields(generic) and any(map(_has_constraints, get_args(part))):
+                what = f"a constraint in a type argument of {generic.__name__} is not checked"
+                raise TypeError(f"{what}: put it on a field")
 
 
 def _written_parts(kind: Any) -> list[object]:

@@ -215,10 +215,15 @@ def test_ignored_proxy_beside_an_enum_is_not_evaluated() -> None:
     assert reaches(keys, ("red", Lazy()), (Color.RED, Lazy()))
 
 
-def test_member_that_is_the_default_needs_no_further_key() -> None:
+def with_a_member_for_an_int(color: int = Level.LOW): ...
+def with_a_text_for_an_int(color: int = "1"): ...
+
+
+@pytest.mark.parametrize("function", [with_the_member_as_default, with_a_member_for_an_int, with_a_text_for_an_int])
+def test_default_that_a_call_passes_needs_no_further_key(function) -> None:
     """Forms of a call with different keys would replace each other's result."""
-    keys = CallKeys(with_the_member_as_default, "paint")
-    assert keys.of_call((), {}) == keys.of_call((Color.RED,), {}) == keys.of_call((), {"color": Color.RED})
+    keys, default = CallKeys(function, "paint"), function.__defaults__[0]
+    assert keys.of_call((), {}) == keys.of_call((default,), {}) == keys.of_call((), {"color": default})
     assert len(keys.of_call((), {})) == 2
 
 

@@ -16,7 +16,7 @@ from zkv import limits
 from zkv.client.memoize.arguments import id_as_text, text_of, written
 from zkv.client.memoize.names import function_name
 from zkv.client.memoize.signatures import TAKEN, VARIADIC, declared_by, positional_names
-from zkv.client.memoize.spellings import spellings_of, without_enum
+from zkv.client.memoize.spellings import spellings_of
 from zkv.core.client.codecs.annotations import signature_of
 from zkv.core.client.operations import key_bytes
 from zkv.core.formats import apps
@@ -35,7 +35,7 @@ class CallKeys:
     A reading has a second key without its defaults, which stays the same if the function gains an optional parameter.
     An invalidation also deletes the keys that the call has with other spellings of its ids, such as "7" for 7.
     An int that is annotated as `int` needs none, which keeps most invalidations at one key: a call that passes "7"
-    there has the keys of 7 too. A text does not show its enum, so a call with an enum also has the key of that text.
+    there has the key of 7 too. A text does not show its enum, so a call with an enum also has the key of that text.
     """
 
     def __init__(
@@ -107,11 +107,7 @@ class CallKeys:
 
     def _keys_of(self, readings: list[_Reading], args: tuple[object, ...], kwargs: _Named) -> tuple[bytes, ...]:
         values, defaults, keys = (*args, *kwargs.values(), *self._defaults.values()), self._default_spellings, []
-        plain: tuple[object, ...] = ()
-        for value in values:
-            if isinstance(type(value), EnumType):  # an ignored proxy would run code for `isinstance(value, Enum)`
-                plain = tuple(map(without_enum, values))
-                break
+        plain = self._plain(values, readings[0])
         for reading in readings:
             texts = {name: text_of(_taken(values, place)) for name, place in reading.items()}
             if (key := self._key(texts)) == self.unstored and _FIRST_TAKEN in reading:
@@ -124,11 +120,18 @@ class CallKeys:
         if keys.count(self.unstored) == len(keys):
             for name, place in readings[0].items():
                 self._written(name, _taken(values, place))
-        for name in self._integers:
-            if type(values[readings[0][name]]) is not int:
-                keys += self._with_integers(readings[0], args, kwargs)
-                break
         return tuple(dict.fromkeys(keys))
+
+    def _plain(self, values: tuple[object, ...], reading: _Reading) -> tuple[object, ...]:
+        """Return the values in a spelling that each invalidation covers, or () if they have one already."""
+        other: dict[int, object] = {}
+        for at, value in enumerate(values):
+            if isinstance(type(value), EnumType):  # an ignored proxy would run code for `isinstance(value, Enum)`
+                other[at] = id_as_text(value)
+        for name in self._integers:
+            if type(value := values[reading[name]]) is not int:
+                other.update([(reading[name], one) for one in spellings_of(value) if type(one) is int])
+        return tuple([one if other.get(at) is None else other[at] for at, one in enumerate(values)]) if other else ()
 
     def _without_defaults(self, texts: dict[str, str]) -> bytes:
         defaults = self._default_spellings
@@ -173,13 +176,6 @@ class CallKeys:
         for place in chain.from_iterable(reading.values() for reading in readings):
             ignored -= {place} if type(place) is int else {*(place if type(place) is tuple else place.values())}
         return ignored, {readings[0][name] for name in self._integers}
-
-    def _with_integers(self, reading: _Reading, args: tuple[object, ...], kwargs: _Named) -> tuple[bytes, ...]:
-        """Return the keys that a call would have with an int for each text of one that is annotated as `int`."""
-        given = dict(enumerate((*args, *kwargs.values())))
-        spelled = {at: spellings_of(given.get(at))[1:] for at in map(reading.__getitem__, self._integers)}
-        numbers = {at: one for at, others in spelled.items() for one in others if type(one) is int}
-        return self._keys_of([reading], *_replaced(args, kwargs, numbers)) if numbers else ()
 
     def is_of_call(self, key: bytes) -> bool:
         """Whether a key with `prefix` is of this function. The keys of other names or data can begin alike."""

@@ -4,7 +4,6 @@ An invalidation covers those that follow from the id's text, so a hit costs no m
 """
 
 import re
-from enum import EnumType
 from typing import Final
 from uuid import UUID
 
@@ -29,9 +28,3 @@ def spellings_of(value: object) -> list[object]:
 
         others.append(ObjectId(text))
     return [value, *[one for one in others if type(one) is not type(value)]]
-
-
-def without_enum(value: object) -> object:
-    """Return the text of an enum whose value is an id, and any other value as it is."""
-    text = id_as_text(value) if isinstance(type(value), EnumType) else None
-    return value if text is None else text

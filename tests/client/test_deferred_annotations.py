@@ -44,6 +44,13 @@ def test_missing_return_types_give_different_labels() -> None:
     assert result_types(names["f"], "json") != result_types(names["g"], "json")
 
 
+@pytest.mark.parametrize("returned", ["Missing", "'Missing'", "list[Missing]", "list['Missing']", "int | Missing"])
+def test_label_of_a_missing_return_type_is_stable_beside_any_parameter(returned: str) -> None:
+    parameters = ["x", "x: Annotated[int, f'at most {len(__name__)}']", "x: Annotated[int, '%d' % len(__name__)]"]
+    functions = [module(f"from typing import Annotated\ndef f({one}) -> {returned}: ...")["f"] for one in parameters]
+    assert len({result_types(function, "json") for function in functions}) == 1
+
+
 def test_types_of_a_task_and_its_key_can_follow_them() -> None:
     key = "def key(price: Later) -> Missing: return price.cents"
     names = module(f"{key}\n@app.task(key=key, concurrency=1)\ndef f(price: Later): ...\nLater = Price")

@@ -1,15 +1,16 @@
 """The label of a cached result: a digest of its type and of the form of its call. A changed label costs only a miss."""
 
 import inspect
+from annotationlib import ForwardRef
 from collections.abc import Callable
 from enum import EnumType
 from hashlib import blake2b
 from types import SimpleNamespace
-from typing import Any, Union, get_origin, get_type_hints
+from typing import Any, Union, get_args, get_origin, get_type_hints
 
-from zkv.core.client.codecs.annotations import annotation_texts, annotations_of
+from zkv.core.client.codecs.annotations import annotations_of
 from zkv.core.client.codecs.object_state import layout_of
-from zkv.core.client.codecs.validation import declared_parts
+from zkv.core.client.codecs.validation import declared_parts, reachable
 
 
 def label_of(types: str, form: str) -> bytes:
@@ -29,7 +30,8 @@ def result_types(function: Callable[..., Any], codec: object) -> str:
     try:
         return _described(codec, []) + _described(return_type(function), [])
     except NameError, AttributeError, TypeError, SyntaxError:  # a function with a codec needs no valid annotation
-        return _name(codec) + _name(annotation_texts(inspect.unwrap(function)).get("return"))
+        returned = annotations_of(inspect.unwrap(function)).get("return")
+        return _name(codec) + "".join(map(_name, reachable(returned, get_args)))
 
 
 def _described(kind: Any, seen: list[object]) -> str:
@@ -46,6 +48,8 @@ def _described(kind: Any, seen: list[object]) -> str:
 
 
 def _name(kind: object) -> str:
+    if isinstance(kind, ForwardRef):
+        return repr(kind.__forward_arg__)
     if kind is Union or get_origin(kind) is Union:
         return "UnionType"  # stored labels have the name that `A | B` had before Python 3.14
     return repr(kind) if isinstance(kind, str | int) else getattr(kind, "__name__", type(kind).__name__)

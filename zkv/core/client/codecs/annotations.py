@@ -15,11 +15,6 @@ def annotations_of(owner: Callable[..., Any]) -> dict[str, Any]:
     return get_annotations(owner, format=Format.FORWARDREF)
 
 
-def annotation_texts(owner: Callable[..., Any]) -> dict[str, str]:
-    """Return the same annotations as the source has them."""
-    return get_annotations(owner, format=Format.STRING)
-
-
 def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> inspect.Signature:
     """Return the signature. Raises TypeError or ValueError if the callable has none."""
     return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF)

@@ -337,6 +337,18 @@ def test_naive_times_stay_naive_and_mix_with_no_others(app: zkv.App) -> None:
         assert only(app.sql("SELECT made::TIMESTAMPTZ FROM local JOIN invoices USING (made)")) == MADE
 
 
+@pytest.mark.parametrize("times", ["exact", "utc", "naive"])
+def test_time_with_microseconds_selects_what_a_filter_selects(app: zkv.App, times: Any) -> None:
+    given = MADE.replace(microsecond=123_456, tzinfo=None if times == "naive" else UTC)
+    orders = app.collection("orders", Invoice, times=times)
+    orders.insert_one(Invoice(0, Decimal(1), made=given.replace(microsecond=123_000) if times == "exact" else given))
+    for sign, operator in {">=": "$gte", ">": "$gt", "<": "$lt", "<=": "$lte"}.items():
+        report = app.sql(f"SELECT count(*) FROM orders WHERE made {sign} ?", [given])
+        assert only(report) == orders.count_documents({"made": {operator: given}}), sign
+    report = app.sql("SELECT count(*) FROM orders WHERE made IN $times", {"times": [given]})
+    assert only(report) == (times != "exact")
+
+
 def test_expired_documents_are_hidden_also_before_the_index_is_built(app: zkv.App, monkeypatch) -> None:
     now = datetime.now(UTC).replace(microsecond=0)
     stored = app.client.documents(app.name).logins

@@ -40,13 +40,15 @@ class Need(NamedTuple):
 class Plan(NamedTuple):
     """What a query reads. `are_naive` has, for each table of which it reads datetimes, whether they lack a zone.
 
-    In an exact plan, it also has True if the query computes local times.
+    In an exact plan, it also has True if the query computes local times. With `cuts_times`, one of these tables cuts
+    datetimes to milliseconds. The query's values are then cut too, so that a time finds the row that was given it.
     """
 
     statement: Any
     needs: list[Need]
     lists_tenants: bool
     are_naive: frozenset[bool]
+    cuts_times: bool
 
 
 class Catalogue:
@@ -99,8 +101,9 @@ class Catalogue:
             for name, (table, columns) in self._tables.items()
             if name in used
         ]
-        are_naive = frozenset(need.table.is_naive for need in needs for one in need.used if one.type.has_times)
-        return Plan(statement, needs, self._all_tenants and TENANTS in used, are_naive)
+        timed = [need.table for need in needs if any(one.type.has_times for one in need.used)]
+        are_naive, cuts_times = frozenset(one.is_naive for one in timed), any(one.cuts_times for one in timed)
+        return Plan(statement, needs, self._all_tenants and TENANTS in used, are_naive, cuts_times)
 
     def _exact_plan(self, query: str, parameters: Parameters, digits: Digits) -> Plan:
         plan = self.plan(query, parameters)

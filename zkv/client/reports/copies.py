@@ -12,7 +12,7 @@ from zkv.client.reports.catalogues import TENANT, TENANTS, TENANTS_COLUMNS, Need
 from zkv.client.reports.deadlines import Deadline
 from zkv.client.reports.decimals import Digits
 from zkv.client.reports.instances import Instance, duckdb
-from zkv.client.reports.parameters import Parameters
+from zkv.client.reports.parameters import Parameters, with_cut_times
 from zkv.client.reports.results import Query
 from zkv.client.reports.stored_tables import StoredTable
 from zkv.client.reports.tables import Table
@@ -100,13 +100,14 @@ class Copy:
 
     def query[T](self, plan: Plan, parameters: Parameters, fetch: Callable[[Query], T], deadline: Deadline) -> T:
         """Call `fetch` in a read-only transaction, which ends at the deadline."""
+        values = with_cut_times(parameters.values) if plan.cuts_times else parameters.values
         connection, left_s = self._connection, deadline.left_s()
         self.is_sound = False
         try:
             self.instance.set("max_execution_time", ceil(left_s * 1_000) + 1 if isfinite(left_s) else 0)
             connection.execute(self._begin)
             with deadline.interrupting(connection.interrupt):
-                return fetch(Query(connection, plan.statement, parameters.values, plan.are_naive))
+                return fetch(Query(connection, plan.statement, values, plan.are_naive))
         finally:
             with suppress(duckdb.Error):  # the copy is then closed, and the caller gets the outcome of the query
                 connection.abort()

@@ -77,3 +77,12 @@ class Parameters:
             raise InvalidRequest(what, advice="round it with `quantize`")
         self.precisions.append((self._place, Decimal, Precision(len(text.partition(".")[2]))))
         return Decimal(text)
+
+
+def with_cut_times(value: Any) -> Any:
+    """Return converted values with each datetime cut to milliseconds."""
+    if isinstance(value, dict):
+        return {with_cut_times(key): with_cut_times(one) for key, one in value.items()}
+    if isinstance(value, list):
+        return list(map(with_cut_times, value))
+    return value.replace(microsecond=value.microsecond // 1_000 * 1_000) if isinstance(value, datetime) else value

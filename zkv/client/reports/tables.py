@@ -41,6 +41,11 @@ class Table(NamedTuple):
         return self.model is not None and self.model.mapping.times == "naive"
 
     @property
+    def cuts_times(self) -> bool:
+        """Whether its writes and filters cut a datetime to milliseconds."""
+        return self.model is not None and self.model.mapping.times != "exact"
+
+    @property
     def ttls(self) -> list[DeclaredTtls]:
         """The declarations by which documents expire before an index is built."""
         return [found for one in self.indexes if (found := one.ttls_of(self.name))]

@@ -40,8 +40,16 @@ def test_missing_return_type_of_a_cached_function_needs_a_codec() -> None:
 
 
 def test_missing_return_types_give_different_labels() -> None:
-    names = module("def f() -> list[One]: ...\ndef g() -> list[Other]: ...")
-    assert result_types(names["f"], "json") != result_types(names["g"], "json")
+    types = [
+        "list[One]",
+        "list[Other]",
+        "One[int]",
+        "One[str]",
+        "One | Price",
+        "tuple[One, int]",
+        "tuple[One, int, int]",
+    ]
+    assert len({result_types(module(f"def f() -> {one}: ...")["f"], "json") for one in types}) == len(types)
 
 
 @pytest.mark.parametrize("returned", ["Missing", "'Missing'", "list[Missing]", "list['Missing']", "int | Missing"])

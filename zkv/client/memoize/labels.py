@@ -1,7 +1,7 @@
 """The label of a cached result: a digest of its type and of the form of its call. A changed label costs only a miss."""
 
 import inspect
-from annotationlib import ForwardRef
+from annotationlib import Format, ForwardRef
 from collections.abc import Callable
 from enum import EnumType
 from hashlib import blake2b
@@ -10,7 +10,7 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 
 from zkv.core.client.codecs.annotations import annotations_of
 from zkv.core.client.codecs.object_state import layout_of
-from zkv.core.client.codecs.validation import declared_parts, reachable
+from zkv.core.client.codecs.validation import declared_parts
 
 
 def label_of(types: str, form: str) -> bytes:
@@ -30,8 +30,14 @@ def result_types(function: Callable[..., Any], codec: object) -> str:
     try:
         return _described(codec, []) + _described(return_type(function), [])
     except NameError, AttributeError, TypeError, SyntaxError:  # a function with a codec needs no valid annotation
-        returned = annotations_of(inspect.unwrap(function)).get("return")
-        return _name(codec) + "".join(map(_name, reachable(returned, get_args)))
+        return _name(codec) + _written(annotations_of(inspect.unwrap(function)).get("return"))
+
+
+def _written(kind: object) -> str:
+    """Describe an annotation that cannot be evaluated by the names of its parts."""
+    if isinstance(kind, ForwardRef):
+        return repr(kind.evaluate(format=Format.STRING))
+    return _name(kind) + "".join(f"[{_written(one)}]" for one in get_args(kind))
 
 
 def _described(kind: Any, seen: list[object]) -> str:
@@ -48,8 +54,6 @@ def _described(kind: Any, seen: list[object]) -> str:
 
 
 def _name(kind: object) -> str:
-    if isinstance(kind, ForwardRef):
-        return repr(kind.__forward_arg__)
     if kind is Union or get_origin(kind) is Union:
         return "UnionType"  # stored labels have the name that `A | B` had before Python 3.14
     return repr(kind) if isinstance(kind, str | int) else getattr(kind, "__name__", type(kind).__name__)

@@ -349,6 +349,26 @@ def test_time_with_microseconds_selects_what_a_filter_selects(app: zkv.App, time
     assert only(report) == (times != "exact")
 
 
+def test_microseconds_are_refused_if_only_some_collections_cut_them(app: zkv.App) -> None:
+    for times in ("exact", "utc"):
+        app.collection(times, Invoice, times=times).insert_one(Invoice(0, Decimal(1)))
+    query = "SELECT count(*) FROM exact JOIN utc USING (made) WHERE made <= ?"
+    assert only(app.sql(query, [MADE.replace(microsecond=1_000)])) == 1
+    with pytest.raises(zkv.InvalidRequest, match="microsecond=0"):
+        app.sql(query, [MADE.replace(microsecond=1)]).to_list()
+
+
+def test_set_equals_the_column_that_it_was_stored_in(app: zkv.App) -> None:
+    @dataclass
+    class Team:
+        id: int
+        members: set[int]
+
+    app.collection("teams", Team).insert_one(Team(0, {8, 1, 100}))
+    assert only(app.sql("SELECT count(*) FROM teams WHERE members = ?", [{8, 1, 100}])) == 1
+    assert only(app.sql("SELECT count(*) FROM teams WHERE id IN ?", [{0, None}])) == 1
+
+
 def test_expired_documents_are_hidden_also_before_the_index_is_built(app: zkv.App, monkeypatch) -> None:
     now = datetime.now(UTC).replace(microsecond=0)
     stored = app.client.documents(app.name).logins

@@ -40,15 +40,15 @@ class Need(NamedTuple):
 class Plan(NamedTuple):
     """What a query reads. `are_naive` has, for each table of which it reads datetimes, whether they lack a zone.
 
-    In an exact plan, it also has True if the query computes local times. With `cuts_times`, one of these tables cuts
-    datetimes to milliseconds. The query's values are then cut too, so that a time finds the row that was given it.
+    In an exact plan, it also has True if the query computes local times. `cuts_times` has, for each of these tables,
+    whether it cuts datetimes to milliseconds. If so, the query's values are cut too, as those of a filter are.
     """
 
     statement: Any
     needs: list[Need]
     lists_tenants: bool
     are_naive: frozenset[bool]
-    cuts_times: bool
+    cuts_times: frozenset[bool]
 
 
 class Catalogue:
@@ -102,7 +102,7 @@ class Catalogue:
             if name in used
         ]
         timed = [need.table for need in needs if any(one.type.has_times for one in need.used)]
-        are_naive, cuts_times = frozenset(one.is_naive for one in timed), any(one.cuts_times for one in timed)
+        are_naive, cuts_times = frozenset(one.is_naive for one in timed), frozenset(one.cuts_times for one in timed)
         return Plan(statement, needs, self._all_tenants and TENANTS in used, are_naive, cuts_times)
 
     def _exact_plan(self, query: str, parameters: Parameters, digits: Digits) -> Plan:

@@ -100,7 +100,7 @@ class Copy:
 
     def query[T](self, plan: Plan, parameters: Parameters, fetch: Callable[[Query], T], deadline: Deadline) -> T:
         """Call `fetch` in a read-only transaction, which ends at the deadline."""
-        values = with_cut_times(parameters.values) if plan.cuts_times else parameters.values
+        values = with_cut_times(parameters.values) if True in plan.cuts_times else parameters.values
         connection, left_s = self._connection, deadline.left_s()
         self.is_sound = False
         try:

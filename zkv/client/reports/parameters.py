@@ -1,6 +1,7 @@
 """Converts the values of a report's parameters to those that its columns have."""
 
 from collections.abc import Mapping, Sequence, Set
+from contextlib import suppress
 from datetime import UTC, datetime, time
 from decimal import Decimal
 from enum import Enum
@@ -56,8 +57,13 @@ class Parameters:
             return value if value.utcoffset() is None else value.astimezone(UTC).replace(tzinfo=None)
         if isinstance(value, Mapping):
             return {self._converted(key): self._converted(one) for key, one in value.items()}
-        if isinstance(value, list | tuple | Set):
+        if isinstance(value, list | tuple):
             return self._items(list(value))
+        if isinstance(value, Set):
+            items = self._items(list(value))
+            with suppress(TypeError):  # a set is stored sorted; items that Python cannot compare stay as they are
+                items.sort()
+            return items
         if isinstance(value, str) and (any(precision := precision_of(value)) or value == UTC_NAME):
             self.precisions.append((self._place, str, precision))
         if isinstance(value, str) and FRACTION.fullmatch(value) and self.digits.add(Decimal(value)) is None:

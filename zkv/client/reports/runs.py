@@ -13,6 +13,7 @@ from zkv.client.reports.deadlines import Ended
 from zkv.client.reports.decimals import Digits, widest
 from zkv.client.reports.instances import Instance, duckdb
 from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
+from zkv.client.reports.parameters import with_cut_times
 from zkv.client.reports.pool import MEMORY_VARIABLE, pool_of_process
 from zkv.client.reports.requests import ReportRequest, Surroundings
 from zkv.client.reports.results import Query
@@ -35,6 +36,9 @@ class CheckedReport:
         if plan.are_naive and not request.parameters.are_naive <= plan.are_naive:
             what = f"a datetime among the values has {'a' if True in plan.are_naive else 'no'} time zone"
             raise InvalidRequest(f"{what}, unlike those of the tables", advice="give it as the model has it")
+        if len(plan.cuts_times) > 1 and with_cut_times(request.parameters.values) != request.parameters.values:
+            what = "a datetime among the values has microseconds, which only some of the collections cut off"
+            raise InvalidRequest(what, advice="remove them with `.replace(microsecond=0)`")
         names = [one.table.name for one in plan.needs if one.table.per_tenant]
         if names:
             request.require_tenant(names[0])

@@ -13,6 +13,7 @@ from tools.extensions import compilable
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.timeout(1_200)
 def test_mypyc_translates_the_hot_modules(tmp_path):
     """The C compiler would take minutes more, so it does not run here."""
     for name in ("zkv", "tools"):

@@ -20,9 +20,10 @@ from zkv.testing import Cluster
 from zkv.testing.cluster import coordinator_names
 
 # The tests run the code of these releases.
-RELEASES = {"0.5.0": "14ad43c0", "0.6.0": "ac9e15df", "0.7.0": "8f9f7bff", "0.8.0": "5b7480b1"}
-LAST_VERSION = "0.8.0"
+RELEASES = {"0.5.0": "14ad43c0", "0.6.0": "ac9e15df", "0.7.0": "8f9f7bff", "0.8.0": "5b7480b1", "0.9.0": "090f6fba"}
+LAST_VERSION = "0.9.0"
 LAST_RELEASE = RELEASES[LAST_VERSION]
+LAST_FORMAT = 10  # of its data directories, which keep that format until the upgrade is finished
 ROOT = Path(__file__).parents[2]
 COMPILED_RELEASES = ROOT / "build" / "releases"
 RUN_RELEASE = "import sys; sys.path.insert(0, sys.argv.pop(1)); from zkv.__main__ import main; main()"

@@ -211,8 +211,7 @@ def test_app_survives_routine_work_and_returns_after_a_total_loss(tmp_path: Path
         step("set up the last release by its manual")
         operator.set_up_last_release(old, old_wheel)
         step("upgrade")
-        pip, anew = "/opt/zkv/bin/pip", "python3.14 -m venv --clear /opt/zkv &&"  # as for hosts with an older Python
-        operator.restart_all(f"{as_new} {AS_ADMIN} {block('upgrade.md', '|| break').replace(pip, f'{anew} {pip}')}")
+        operator.restart_all(f"{as_new} {AS_ADMIN} {block('upgrade.md', '|| break')}")
         step("misspell a setting")
         operator.misspell_a_setting()
         step("install while a host is down")

@@ -7,6 +7,7 @@ import datetime
 import sys
 import tempfile
 import uuid
+from collections.abc import Callable
 from decimal import Decimal
 from pathlib import Path
 
@@ -99,7 +100,8 @@ def _bill(owner: str, number: int) -> Bill:
     return Bill(id=number, owner=owner, total=Decimal(number % 97) / 4, made=made, code=code)
 
 
-def fill(cluster: Cluster, billing: Billing, home: Path) -> dict[str, object]:
+def fill(cluster: Cluster, client: zkv.Client, home: Path) -> dict[str, object]:
+    billing = Billing(client, "stored")
     billing.plans.insert_one({"_id": "basic"})
     for name in ("dropped", "ACME"):
         billing.fill(name)
@@ -111,13 +113,15 @@ def fill(cluster: Cluster, billing: Billing, home: Path) -> dict[str, object]:
     return {name: billing.describe(name) for name in [*NAMES, "copy"]}
 
 
-def make(archive: Path, home: Path) -> None:
+def make(archive: Path, home: Path, fill: Callable[[Cluster, zkv.Client, Path], dict[str, object]]) -> None:
+    """Archive the data directories, a backup and the points of a cluster, with the result of `fill`."""
+    (home / "points").mkdir()
     (home / "location").mkdir()
     with Cluster(nodes=3, data=home / "data") as cluster:
         with Follower(cluster, str(home / "points")) as follower, cluster.client(timeout_s=120) as client:
-            expected = fill(cluster, Billing(client, "stored"), home)
+            expected = fill(cluster, client, home)
             follower.point_after_now()
-        command(cluster, "backup", f"{home}/location/")
+        command(cluster, "backup", f"{home}/location/", "--keep", "7")
         cluster.terminate("node1")
         for name in ("node2", "node3", "coordinator"):
             cluster.kill(name)
@@ -126,4 +130,4 @@ def make(archive: Path, home: Path) -> None:
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory(prefix="zkv-stored-") as scratch:
-        make(Path(sys.argv[1]), Path(scratch))
+        make(Path(sys.argv[1]), Path(scratch), fill)

@@ -30,16 +30,7 @@ class Break(NamedTuple):
     instead: str | None = None
 
 
-BREAKS = [
-    Break("models.md", "as_stored=True", changelog="as_stored"),
-    Break("models.md", "class Admin(User)", changelog='tag="role"'),
-    Break(
-        "jobs.md",
-        "@clinic.task\ndef remind",
-        changelog='unique="waiting"',
-        instead='@clinic.task(unique="waiting")\ndef remind',
-    ),
-]
+BREAKS: list[Break] = []
 
 
 def apply_break(one: Break, guides: Path) -> None:
@@ -59,6 +50,7 @@ def test_changelog_names_each_break() -> None:
     assert [one for one in BREAKS if one.changelog not in newest] == []
 
 
+@pytest.mark.promise("programs")
 @pytest.mark.cluster
 @pytest.mark.release
 def test_guides_run(tmp_path: Path) -> None:
@@ -77,6 +69,7 @@ def test_guides_run(tmp_path: Path) -> None:
         assert workplace.cluster.died() == {}
 
 
+@pytest.mark.promise("programs")
 @pytest.mark.cluster
 @pytest.mark.release
 def test_shop_passes_its_tests(tmp_path: Path) -> None:

@@ -1,12 +1,14 @@
 """What any release has stored opens, and the names of the last release exist.
 
 The releases are 0.1.0 (commit 04d6348), 0.2.0 (2a8a7f40), 0.3.0 (31edf707), 0.4.0 (80474712), 0.5.0 (14ad43c0),
-0.6.0 (ac9e15df), 0.7.0 (8f9f7bff) and 0.8.0 (5b7480b1).
+0.6.0 (ac9e15df), 0.7.0 (8f9f7bff), 0.8.0 (5b7480b1) and 0.9.0 (090f6fba).
 """
 
 import hashlib
 import json
 import tarfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -15,8 +17,8 @@ import pytest
 from pymongo import MongoClient
 from redis import Redis
 
-from tests.cluster.released_cluster import LAST_RELEASE, ROOT
-from tests.released import stored_library, stored_tenants
+from tests.cluster.released_cluster import LAST_FORMAT, LAST_RELEASE, ROOT
+from tests.released import stored_desk, stored_library, stored_tenants
 from tests.released.clients import command, connected
 from tests.released.stored import AFTER_THE_CURSOR, describe, redis_keys
 from tests.released.stored_app import TUNED, shown
@@ -38,9 +40,11 @@ ARCHIVES = {
     7: "format7-ac9e15df.tar.xz",
     8: "format8-8f9f7bff.tar.xz",
     9: "format9-5b7480b1.tar.xz",
+    10: "format10-090f6fba.tar.xz",
 }
+SOURCES = ["directories", "backup", "point", "tenant"]
 # This release removes these on purpose. The changelog names the last word of each.
-REMOVED = ["App.collection: argument as_stored", "AsyncApp.collection: argument as_stored", "zkv tune --spread"]
+REMOVED: list[str] = []
 
 pytestmark = pytest.mark.cluster
 
@@ -50,6 +54,7 @@ def extract(name: str, directory: Path) -> None:
         archive.extractall(directory, filter="data")
 
 
+@pytest.mark.promise("programs")
 @pytest.mark.interpreted  # a compiled class does not show its arguments
 def test_only_the_removed_names_of_the_last_release_are_missing() -> None:
     released = json.loads((HERE / f"surface-{LAST_RELEASE}.json").read_text())
@@ -62,6 +67,7 @@ def formats(cluster: Cluster) -> set[int]:
     return {json.loads((cluster.folder_of(name) / "identity.json").read_text())["format"] for name in cluster.names}
 
 
+@pytest.mark.stored_format(2)
 def test_data_of_format_2_opens_whole(tmp_path: Path) -> None:
     extract("format2-04d6348.tar.xz", tmp_path)
     stored = json.loads((HERE / "format2-04d6348.json").read_text())
@@ -75,10 +81,11 @@ def test_data_of_format_2_opens_whole(tmp_path: Path) -> None:
             assert set(hashes) - set(rows) - set(stored["late"]) == set()
             some = [key for key in sorted(rows) if key not in stored["late"]][::50]
             assert [client.get_entry(key, table=table).version for key in some] == [rows[key][1] for key in some]
-        assert formats(cluster) == {FORMAT}
+        assert formats(cluster) == {LAST_FORMAT}
 
 
-@pytest.mark.parametrize("data_format", [*(pytest.param(old, marks=pytest.mark.release) for old in (3, 4, 5)), 6, 7])
+@pytest.mark.stored_format(3, 4, 5, 6, 7)
+@pytest.mark.parametrize("data_format", [3, 4, 5, 6, 7])
 def test_data_of_all_interfaces_opens_whole(tmp_path: Path, data_format: int) -> None:
     extract(ARCHIVES[data_format], tmp_path)
     expected = json.loads((tmp_path / "expected.json").read_text())
@@ -86,9 +93,10 @@ def test_data_of_all_interfaces_opens_whole(tmp_path: Path, data_format: int) ->
         assert describe(cluster, clients, data_format) == expected["found"]
         changes = clients.native.watch("feed/", table="shop", after=expected["cursor"], timeout_s=20)
         assert next(changes).value == AFTER_THE_CURSOR
-        assert formats(cluster) == {FORMAT}
+        assert formats(cluster) == {LAST_FORMAT}
 
 
+@pytest.mark.stored_format(3, cases=["0.2.0"])
 @pytest.mark.release
 @pytest.mark.parametrize(
     ("data_format", "arguments"),
@@ -121,12 +129,13 @@ def test_backup_of_a_release_is_restored_whole(
     extract(ARCHIVES[data_format], tmp_path)
     expected = json.loads((tmp_path / "expected.json").read_text())
     monkeypatch.chdir(tmp_path)
-    with Cluster(nodes=3, secure=True) as cluster:
+    with Cluster(nodes=1, secure=True) as cluster:
         command(cluster, "restore", *arguments)
         with connected(cluster) as clients:
             assert describe(cluster, clients, data_format) == expected["found"]
 
 
+@pytest.mark.stored_format(4, 5, 6, 7)
 @pytest.mark.parametrize("data_format", [4, 5, 6, 7])
 def test_chain_of_a_release_is_verified_and_can_be_continued(tmp_path: Path, data_format: int) -> None:
     extract(ARCHIVES[data_format], tmp_path)
@@ -152,6 +161,7 @@ def require_stored_events(mongo: MongoClient, stream: dict[str, Any]) -> None:
         assert last[-2:] > events[-1][-2:]
 
 
+@pytest.mark.stored_format(8)
 def test_data_of_format_8_opens_whole(tmp_path: Path) -> None:
     extract(ARCHIVES[8], tmp_path)
     expected, location = json.loads((tmp_path / "expected.json").read_text()), tmp_path / "location"
@@ -162,7 +172,7 @@ def test_data_of_format_8_opens_whole(tmp_path: Path) -> None:
         assert stored_library.describe(cluster, clients) == expected["found"] | stored_library.CHANGED
         changes = clients.native.watch("feed/", table="shop", after=expected["cursor"], timeout_s=20)
         assert next(changes).value == AFTER_THE_CURSOR
-        assert formats(cluster) == {FORMAT}
+        assert formats(cluster) == {LAST_FORMAT}
         command(cluster, "backup", f"{location}/", "--encryption-key", str(tmp_path / "backup.key"), "--keep", "1")
     assert stored_library.owners(location) == expected["location"][::-1], "the owner prunes only its own backup"
 
@@ -174,7 +184,7 @@ def test_backup_of_format_8_is_restored_whole(tmp_path: Path, monkeypatch: pytes
     expected = json.loads((tmp_path / "expected.json").read_text())
     (owner, _), _ = expected["location"]
     monkeypatch.chdir(tmp_path)
-    with Cluster(nodes=3, secure=True) as cluster:
+    with Cluster(nodes=1, secure=True) as cluster:
         if source == "encrypted":
             restore = ("restore", "location/", "--encryption-key", "backup.key", "--settings")
             with pytest.raises(AssertionError, match="--cluster"):  # the location has backups of two clusters
@@ -187,33 +197,62 @@ def test_backup_of_format_8_is_restored_whole(tmp_path: Path, monkeypatch: pytes
             assert stored_library.describe(cluster, clients) == expected["found"] | stored_library.CHANGED
 
 
-@pytest.mark.parametrize("source", ["directories", "backup", "point", "tenant"])
-def test_tenants_of_format_9_open_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str) -> None:
-    extract(ARCHIVES[9], tmp_path)
-    expected = json.loads((tmp_path / "expected.json").read_text())
-    monkeypatch.chdir(tmp_path)
+@contextmanager
+def cluster_from(source: str, home: Path, app: str) -> Iterator[Cluster]:
+    """Start a cluster with the data of an extracted archive of tenants, from one of SOURCES."""
     restores = {
-        "backup": ["location/"],
-        "point": ["points/", "--to", "latest"],
-        "tenant": ["acme.zkv", "--tenant", "billing/acme"],
+        "backup": [f"{home}/location/"],
+        "point": [f"{home}/points/", "--to", "latest"],
+        "tenant": [f"{home}/acme.zkv", "--tenant", f"{app}/acme"],
     }
-    names, held = (["acme"], "acme") if source == "tenant" else (sorted(expected), "copy")
-    with Cluster(nodes=3, data=None if source in restores else tmp_path / "data") as cluster:
+    with Cluster(nodes=1) if source in restores else Cluster(nodes=3, data=home / "data") as cluster:
         if source in restores:
             command(cluster, "restore", *restores[source])
-        with cluster.client(timeout_s=120) as client:
-            billing = stored_tenants.Billing(client, "computed")
-            assert sorted(billing.app.tenants) == names
-            assert {name: billing.describe(name) for name in names} == {name: expected[name] for name in names}
-            assert [name for name in names if not billing.refuses_duplicate(name)] == []
-            if source == "directories":
-                with billing.app.tenant("ä"):
-                    assert billing.page("ä") == "stored for ä"
-            assert billing.plans.find().to_list() == ([] if source == "tenant" else [{"_id": "basic"}])
-            assert billing.run_jobs() == [(name, name) for name in names if name != held]
-            command(cluster, "tenants", "release-jobs", "billing", held)
-            assert billing.run_jobs() == [(held, "acme")]
-        assert formats(cluster) == {FORMAT}
+        yield cluster
+        assert formats(cluster) == {FORMAT if source in restores else LAST_FORMAT}
+
+
+@pytest.mark.stored_format(9, cases=["directories"])
+@pytest.mark.parametrize("source", SOURCES)
+def test_tenants_of_format_9_open_whole(tmp_path: Path, source: str) -> None:
+    extract(ARCHIVES[9], tmp_path)
+    expected = json.loads((tmp_path / "expected.json").read_text())
+    names, held = (["acme"], "acme") if source == "tenant" else (sorted(expected), "copy")
+    with cluster_from(source, tmp_path, "billing") as cluster, cluster.client(timeout_s=120) as client:
+        billing = stored_tenants.Billing(client, "computed")
+        assert sorted(billing.app.tenants) == names
+        assert {name: billing.describe(name) for name in names} == {name: expected[name] for name in names}
+        assert [name for name in names if not billing.refuses_duplicate(name)] == []
+        if source == "directories":
+            with billing.app.tenant("ä"):
+                assert billing.page("ä") == "stored for ä"
+        assert billing.plans.find().to_list() == ([] if source == "tenant" else [{"_id": "basic"}])
+        assert billing.run_jobs() == [(name, name) for name in names if name != held]
+        command(cluster, "tenants", "release-jobs", "billing", held)
+        assert billing.run_jobs() == [(held, "acme")]
+
+
+@pytest.mark.stored_format(10)
+@pytest.mark.parametrize("source", SOURCES)
+def test_app_of_format_10_opens_whole(tmp_path: Path, source: str) -> None:
+    extract(ARCHIVES[10], tmp_path)
+    expected = json.loads((tmp_path / "expected.json").read_text())
+    names = ["acme"] if source == "tenant" else stored_desk.NAMES
+    with cluster_from(source, tmp_path, "desk") as cluster, cluster.client(timeout_s=120) as client:
+        desk = stored_desk.Desk(client, "computed")
+        assert {name: desk.describe(name) for name in names} == {name: expected[name] for name in names}
+        if source == "tenant":
+            command(cluster, "tenants", "release-jobs", "desk", "acme")
+        with desk.app.tenant("acme"):
+            desk.tickets.insert_one(stored_desk.Ticket(id=9_999, subject="zebras shipped"))
+            assert desk.search("ships zeb") == [9_999]
+            desk.credit.using(id="paid").enqueue("again")
+            desk.publish.using(id="page").enqueue("publish")
+            assert desk.outer() in ("outer stored", "outer computed")  # an old result may count as a miss
+            desk.inner.invalidate()
+            assert desk.outer() == "outer computed"
+        # The backup of one tenant has no ids of finished jobs.
+        assert desk.run_jobs() == (["again", "publish"] if source == "tenant" else ["publish"] * len(names))
 
 
 def change_collections(database: Redis) -> list[tuple[bytes, object, bool]]:

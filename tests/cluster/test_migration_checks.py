@@ -1,4 +1,4 @@
-"""`zkv migrate --check` reports each break of the changelog that declarations or stored documents show."""
+"""`zkv migrate --check` reports the declarations and stored documents for which an app's calls will be refused."""
 
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -130,10 +130,6 @@ def price(item: str) -> int:
 @pytest.mark.parametrize(
     ("declare", "error", "text"),
     [
-        (lambda app: app.collection("things", User, as_stored=True), zkv.InvalidRequest, "nulls_distinct=False"),
-        (lambda _: zkv.AsyncApp("desk").collection("things", User, as_stored=True), zkv.InvalidRequest, "`raw`"),
-        (lambda app: app.client.documents("a").collection("b", User, as_stored=True), zkv.InvalidRequest, "`raw`"),
-        (lambda app: app.aio.client.documents("a").collection("b", User, as_stored=True), zkv.InvalidRequest, "`raw`"),
         (lambda app: app.collection("things", Crossed), zkv.InvalidRequest, "AliasChoices"),
         (lambda app: app.collection("things", OwnInit), zkv.InvalidRequest, "validate_by_name"),
         (lambda app: app.memoize(ttl_s=1)(validate_call(price)), zkv.InvalidRequest, "its wrapper captures"),

@@ -56,7 +56,7 @@ FAULTS = (
     ),
     Mutant(
         "restore keeps the cached results of replaced documents",
-        "backups",
+        "cached-results",
         "an app shows a stale page after a restore",
         (Edit("zkv/backup/restoring.py", "self._results.delete_others(database)", "pass"),),
         seeds=0,
@@ -101,7 +101,7 @@ FAULTS = (
     ),
     Mutant(
         "all chunks of an encrypted backup have one number",
-        "backups",
+        "refused-backups",
         "chunks can be moved, and a nonce is used twice",
         (Edit("zkv/backup/encryption.py", 'number.to_bytes(11, "big")', "bytes(11)"),),
         seeds=0,
@@ -110,7 +110,7 @@ FAULTS = (
     ),
     Mutant(
         "restore checks only the header",
-        "backups",
+        "refused-backups",
         "a cut backup replaces a table",
         (Edit("zkv/backup/restoring.py", "    for piece in pieces:", "    for piece in ():"),),
         seeds=0,
@@ -119,7 +119,7 @@ FAULTS = (
     ),
     Mutant(
         "restore writes pages before their metadata row",
-        "backups",
+        "page-order",
         "the sweeper deletes pages of a restored Redis key",
         (Edit("zkv/backup/page_order.py", "is_late = bool(prefix) and", "is_late = False and"),),
         seeds=0,

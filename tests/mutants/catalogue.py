@@ -29,6 +29,7 @@ from tests.mutants import (
     managed_job_faults,
     migration_faults,
     point_faults,
+    process_faults,
     queue_faults,
     quota_faults,
     raft_faults,
@@ -101,6 +102,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *migration_faults.FAULTS,
     *spare_pin_faults.FAULTS,
     *point_faults.FAULTS,
+    *process_faults.FAULTS,
     *crossed_faults.FAULTS,
     *crossed_gateway_faults.FAULTS,
 )

@@ -299,7 +299,7 @@ FAULTS = (
     ),
     Mutant(
         "shard size not updated between two counts",
-        "splits by size",
+        "balance",
         "a shard that is filled at full speed is split long after it has reached its size limit",
         (Edit("zkv/core/shard/derived/size_sample.py", "self.size += sign *", "self.size += 0 *"),),
         seeds=0,
@@ -308,7 +308,7 @@ FAULTS = (
     ),
     Mutant(
         "shard split after a short burst of requests",
-        "splits by load",
+        "balance",
         "each burst leaves shards that the load does not need",
         (Edit("zkv/core/coordinator/schedulers/splits.py", "last_ms - first_ms >= hot_ms", "last_ms >= first_ms"),),
         seeds=0,
@@ -334,7 +334,7 @@ FAULTS = (
     ),
     Mutant(
         "automatic split inside a key group",
-        "delimiters",
+        "balance",
         "keys of one group are in two shards",
         (
             Edit(
@@ -404,7 +404,7 @@ FAULTS = (
     ),
     Mutant(
         "neighbouring shards merged after a short quiet period",
-        "cooling",
+        "balance",
         "shards are merged and split again with each change of the load",
         (
             Edit(
@@ -419,7 +419,7 @@ FAULTS = (
     ),
     Mutant(
         "balancing without hysteresis",
-        "evenness",
+        "balance",
         "replicas move at every small change of the load",
         (
             Edit(

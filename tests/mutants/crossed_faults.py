@@ -55,28 +55,28 @@ FAULTS = (
     ),
     Mutant(
         "memoized result is stored without its claim",
-        "memoize",
+        "cached-results",
         "a call returns a result from before an acknowledged invalidation",
         (Edit("zkv/core/apps/memoize/entry.py", "if_version=self._held(), ", ""),),
         include=_MEMOIZED,
     ),
     Mutant(
         "new generation of memoized results repeats a token",
-        "memoize",
+        "cached-results",
         "a result from before the invalidation of its group counts again",
         (Edit("zkv/core/apps/memoize/groups.py", 'b"%d %b %b" % (self._reads, owner, key)', "key"),),
         include=_MEMOIZED,
     ),
     Mutant(
         "derived result ignores the tokens of its sources",
-        "memoize",
+        "cached-results",
         "an outer result counts again once its invalidated source is computed again",
         (Edit("zkv/core/apps/memoize/sources.py", " if _digest(key, sources) == self.digest else None", ""),),
         include=_MEMOIZED,
     ),
     Mutant(
         "result of an unstored result is stored",
-        "memoize",
+        "cached-results",
         "an outer result outlives an invalidation that arrives during the inner computation",
         (
             Edit(

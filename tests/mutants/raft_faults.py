@@ -29,7 +29,7 @@ FAULTS = (
     ),
     Mutant(
         "vote for a shorter log",
-        "Raft 5.4.1",
+        "durable",
         "the new leader lacks committed entries",
         (
             Edit(
@@ -187,7 +187,7 @@ FAULTS = (
     ),
     Mutant(
         "commit by counting copies of an old term's entry",
-        "Raft 5.4.2",
+        "durable",
         "a committed entry is overwritten (figure 8 of the Raft paper)",
         (
             Edit(
@@ -202,7 +202,7 @@ FAULTS = (
     ),
     Mutant(
         "late append truncates the log",
-        "Raft 5.3",
+        "durable",
         "a delayed message removes acknowledged entries",
         (
             Edit(
@@ -214,7 +214,7 @@ FAULTS = (
     ),
     Mutant(
         "follower commits entries that the leader did not send",
-        "Raft 5.3",
+        "durable",
         "the follower applies uncommitted entries of an old leader",
         (
             Edit(
@@ -239,7 +239,7 @@ FAULTS = (
     ),
     Mutant(
         "no other follower replaces a slow one",
-        "gathering",
+        "available",
         "one slow disk of three delays every write that waits for it",
         (
             Edit(

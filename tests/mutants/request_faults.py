@@ -135,7 +135,7 @@ FAULTS = (
     ),
     Mutant(
         "answer for another leader's entry at the same index",
-        "Raft 5.3",
+        "durable",
         "an overwritten write is acknowledged",
         (
             Edit(

@@ -5,6 +5,7 @@ import pytest
 from zkv.exit_codes import Exit, may_restart
 
 
+@pytest.mark.rule(4)
 @pytest.mark.parametrize(
     ("status", "restarts"),
     [(0, False), (1, True), (2, False), (70, False), (78, False), (-9, True), (-11, True), (-15, True), (137, True)],

@@ -13,15 +13,15 @@ jobs:
   gate:
     name: ${{ matrix.part }}
     runs-on: ubuntu-latest
-    timeout-minutes: 45 # the limit of all parts together, so that a test that hangs reaches its own limit and is named
+    timeout-minutes: 30 # so that a test that hangs reaches its own limit and is named
     strategy:
       fail-fast: false
       matrix:
-        part: [check, fuzz, quick, promises 1/4, promises 2/4, promises 3/4, promises 4/4, chaos]
+        part: [check, fuzz, chaos, tests 1/3, tests 2/3, tests 3/3]
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # the tests of upgrades take earlier releases from the history
+          fetch-depth: 0 # the tests of upgrades take earlier releases from the history, and it shows the changed tests
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version

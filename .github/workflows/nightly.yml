@@ -30,7 +30,7 @@ jobs:
           - bin/test-versions frameworks
           - bin/chaos
           - bin/fuzz --seconds 600
-          - bin/mutants
+          - bin/mutants --witnesses
     steps:
       - uses: actions/checkout@v4
         with:

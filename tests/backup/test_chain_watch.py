@@ -12,6 +12,8 @@ from zkv.backup.points.chain_watch import ChainWatch
 from zkv.backup.points.timeline import NO_PARENT, PointName
 from zkv.errors import InvalidRequest
 
+pytestmark = pytest.mark.rule(100)
+
 BASE = backup_name(0, writer="0000000a")
 FIRST, SECOND = PointName(1, BASE, "1" * 16, NO_PARENT, 5), PointName(2, BASE, "2" * 16, "1" * 16, 5)
 FILES = [BASE, FIRST.file, SECOND.file]

@@ -39,6 +39,7 @@ def test_each_cut_changed_byte_and_added_byte_is_found(size: int) -> None:
             opened(damaged)
 
 
+@pytest.mark.promise("refused-backups")
 def test_chunks_cannot_be_moved_or_taken_from_another_file() -> None:
     data, other = sealed(bytes(20)), sealed(bytes(20))
     head, first, second, last = data[:HEAD], *(data[start : start + CHUNK] for start in range(HEAD, len(data), CHUNK))

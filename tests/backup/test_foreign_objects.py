@@ -46,7 +46,7 @@ def test_listing_by_pages_accepts_the_endpoint_of_s3_alone(mock_s3: MockS3, monk
     assert [file.name for file in open_location("s3://bucket/zkv/").list()] == ["b"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_real_server_accepts_the_signature_of_a_listing_by_pages(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
     location = open_location(f"{s3}a b/")
     for name in ("a", "b c+d", "e/f"):

@@ -10,6 +10,8 @@ from zkv.backup.names import backup_name, backups_in
 from zkv.backup.owners.marks import Label, write_mark
 from zkv.backup.retention import Policy, prune, record_policy
 
+pytestmark = pytest.mark.rule(100)
+
 HOUR_S = 3_600
 
 

@@ -15,7 +15,7 @@ KEY = bytes(range(32))
 MIB = 1024 * 1024
 
 
-@pytest.fixture(params=["directory", pytest.param("s3", marks=pytest.mark.release)])
+@pytest.fixture(params=["directory", pytest.param("s3", marks=pytest.mark.slow)])
 def place(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.setattr(buckets, "PART_BYTES", 5 * MIB)
     return request.getfixturevalue("s3") if request.param == "s3" else str(tmp_path)
@@ -75,7 +75,7 @@ def test_reader_never_gets_bytes_of_a_replacement(place: str) -> None:
             assert set(old.read()) == set(b"1")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_refusals_of_s3_name_their_cause(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
     monkeypatch.setattr(buckets, "PARTS_MAX", 0)
     with pytest.raises(TooLarge, match="maximum of one in S3"), open_location(s3).writing("a") as file:

@@ -88,6 +88,7 @@ def test_rebuilt_cluster_owns_the_location_only_after_a_restore(request, tmp_pat
     assert place.restore() == "noted"
 
 
+@pytest.mark.rule(87)
 def test_prune_counts_each_cluster_apart(place):
     names = [place.job(cluster, REAL, keep=9) for cluster in (OLD, OLD, NEW, NEW)]
     assert prune(place.location, Policy(1), place.now_s).deleted == names[::2]
@@ -101,6 +102,7 @@ def test_restore_to_a_laptop_changes_nothing_for_the_owner(place):
     assert (place.notes, place.restore(), len(place.location.list())) == ([], "silent", 2)
 
 
+@pytest.mark.rule(87)
 def test_copy_neither_keeps_the_location_nor_deletes_from_it(place):
     real = place.job(OLD, REAL)
     for _ in range(2):

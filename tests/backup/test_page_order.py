@@ -1,10 +1,13 @@
 """Which rows of a Redis database wait for the second read of a restore."""
 
 import msgspec
+import pytest
 
 from zkv.backup.format import ArchivedRow, LargePart, Rows
 from zkv.backup.page_order import PageOrder
 from zkv.gateway.redis.model import rows as r
+
+pytestmark = pytest.mark.promise("page-order")
 
 HEAD, GENERATION = r.metadata_key(b"a"), b"12345678"
 PREFIX = r.pages_prefix(HEAD, GENERATION)

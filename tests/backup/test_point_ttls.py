@@ -15,6 +15,8 @@ from zkv.core.apps.queues.rows import QueueRows
 from zkv.core.client import admin
 from zkv.core.client import operations as op
 
+pytestmark = pytest.mark.rule(70)
+
 
 def stop_all_nodes(backup: Backup, seconds: int) -> None:
     nodes = backup.cluster.alive()

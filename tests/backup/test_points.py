@@ -40,6 +40,7 @@ def test_point_has_only_the_changed_rows_across_a_split_and_a_merge(backup: Back
     assert backup.values(second) == backup.values(third) == expected
 
 
+@pytest.mark.rule(70)
 @pytest.mark.slow
 def test_rows_have_the_ttl_that_was_left_at_the_point(backup: Backup) -> None:
     backup.do(put("a", ttl_s=100), put("b", ttl_s=100), put("c", ttl_s=100), put("d"), put("e", ttl_s=2))
@@ -72,6 +73,7 @@ def test_merge_does_not_shift_the_expiry_times_in_the_changes_of_the_target(back
     assert backup.ttls(backup.point()) == pytest.approx({b"a": 92}, abs=2)
 
 
+@pytest.mark.rule(70)
 @pytest.mark.parametrize(("before_s", "after_s"), [(100, None), (None, 100)])
 def test_new_ttl_while_no_changes_were_kept_is_not_missed(
     backup: Backup, before_s: int | None, after_s: int | None
@@ -100,6 +102,7 @@ def test_shard_without_a_leader_does_not_pause_the_others_again_and_again(backup
     assert paused == 0
 
 
+@pytest.mark.rule(70)
 def test_shard_that_has_dropped_changes_is_saved_whole(backup: Backup) -> None:
     backup.do(put("a"), put("b"), put("t"))
     with small_limits({"KEPT_CHANGES_BYTES": 400}):

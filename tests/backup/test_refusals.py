@@ -27,7 +27,7 @@ class ConnectedError(Exception):
     """The command has accepted the backup."""
 
 
-@pytest.fixture(params=["file", "pipe", pytest.param("s3", marks=pytest.mark.release)])
+@pytest.fixture(params=["file", "pipe", pytest.param("s3", marks=pytest.mark.slow)])
 def restore(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Restore:
     place = request.getfixturevalue("s3") if request.param == "s3" else f"{tmp_path}/"
     numbers = itertools.count()
@@ -67,6 +67,7 @@ def write_and_close(descriptor: int, data: bytes) -> None:
         file.write(data)
 
 
+@pytest.mark.promise("refused-backups", cases=["file"])
 def test_foreign_file_and_wrong_key(restore: Restore) -> None:
     plain, encrypted = saved(), saved([KEY])
     cases = [
@@ -86,7 +87,7 @@ def test_foreign_file_and_wrong_key(restore: Restore) -> None:
         assert expected in restore(data, key)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("value_bytes", [20, 200_000])
 @pytest.mark.parametrize("key", [None, KEY], ids=["plain", "encrypted"])
 def test_cuts_and_changed_bytes(restore: Restore, key: bytes | None, value_bytes: int) -> None:

@@ -12,6 +12,8 @@ from zkv.backup.retention import Policy, prune
 from zkv.cli.backups.sources import Source
 from zkv.errors import InvalidRequest
 
+pytestmark = pytest.mark.promise("renamed-backups")
+
 OWN, LATER = backup_name(CREATED_S), backup_name(CREATED_S + 1)
 
 

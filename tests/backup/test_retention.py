@@ -17,6 +17,8 @@ from zkv.backup.points.timeline import NO_PARENT, PointName
 from zkv.backup.retention import Policy, expired, prune
 from zkv.cli.main import run
 
+pytestmark = [pytest.mark.rule(100), pytest.mark.promise("retention")]
+
 DAY_S = 86_400
 POLICIES = st.builds(Policy, st.none() | st.integers(1, 4), st.none() | st.integers(0, 9))
 

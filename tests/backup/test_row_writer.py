@@ -9,6 +9,8 @@ from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import Timeout
 from zkv.gateway.redis.model import rows as r
 
+pytestmark = pytest.mark.rule(66, 76, 94)
+
 HEAD = ArchivedRow(r.metadata_key(b"a"), b"head", 1, 0)
 PAGE = ArchivedRow(r.page_key(r.pages_prefix(HEAD.key, b"12345678"), 0, 0, 1), b"page", 1, 0)
 

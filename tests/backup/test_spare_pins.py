@@ -57,6 +57,7 @@ def pins_of(site: Backup) -> list[Pin]:
     return [pin for node in site.cluster.alive() for pin in node.node.service.read_views._pins.values()]
 
 
+@pytest.mark.rule(35, cases=["True"])
 @pytest.mark.parametrize("returns", [True, False])
 def test_follower_continues_with_the_rows_of_the_same_moment(site: Backup, returns: bool) -> None:
     site.do(op.mput(ROWS, table=TABLE))

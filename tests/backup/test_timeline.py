@@ -11,6 +11,8 @@ from zkv.backup.points.timeline import NO_PARENT, PointName, Timeline, shown_tim
 from zkv.cli.backups.backup_points import parse_time
 from zkv.errors import InvalidRequest
 
+pytestmark = pytest.mark.rule(70)
+
 BASE = "zkv-19700101T000000Z.0000000a.zkv"
 
 

@@ -14,6 +14,7 @@ def costs_of_put(**counts: int) -> table.Table:
     return {"put": dict.fromkeys(table.COLUMNS, 0) | counts}
 
 
+@pytest.mark.promise("costs")
 @measurable
 @pytest.mark.slow
 def test_no_count_has_risen() -> None:

@@ -17,7 +17,6 @@ from zkv.cli.data.lock import LOCK_LOST
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
-release = pytest.mark.release
 
 WITHIN_S = 30
 # It and its child, which has a session of its own, print the signals that they get. Both go on until SIGKILL.
@@ -97,7 +96,6 @@ def test_signals_are_passed_on_and_the_lock_is_kept(cluster: Cluster, client: zk
         assert entry.version == token
 
 
-@release
 def test_children_of_a_terminated_command_end_before_the_release(cluster: Cluster, client: zkv.Client) -> None:
     with holding(cluster, "sh", "-c", '"$0" -c "$1" & wait', sys.executable, STUBBORN) as holder:
         line(holder)
@@ -116,7 +114,6 @@ def test_lost_lock_ends_the_command(cluster: Cluster, client: zkv.Client) -> Non
         assert has_ended(holder)
 
 
-@release
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
 def test_command_ends_before_the_lock_of_a_failed_holder(cluster: Cluster, client: zkv.Client, number: int) -> None:
     with holding(cluster, sys.executable, "-c", STUBBORN) as holder:
@@ -129,7 +126,6 @@ def test_command_ends_before_the_lock_of_a_failed_holder(cluster: Cluster, clien
         assert holder.wait(WITHIN_S) == (LOCK_LOST if number == signal.SIGSTOP else -number)
 
 
-@release
 def test_command_ends_if_the_lock_cannot_be_renewed(cluster: Cluster, client: zkv.Client) -> None:
     with holding(cluster, sys.executable, "-c", STUBBORN) as holder:
         line(holder)
@@ -141,7 +137,6 @@ def test_command_ends_if_the_lock_cannot_be_renewed(cluster: Cluster, client: zk
         assert holder.communicate(timeout=WITHIN_S)[0].split() == [b"15", b"15"]
 
 
-@release
 def test_command_ends_with_its_supervisor(cluster: Cluster, client: zkv.Client) -> None:
     with holding(cluster, "sh", "-c", "echo $PPID; exec sleep 600") as holder:
         os.kill(line(holder), signal.SIGKILL)
@@ -149,7 +144,6 @@ def test_command_ends_with_its_supervisor(cluster: Cluster, client: zkv.Client) 
         assert holder.returncode == 1
 
 
-@release
 def test_command_has_the_terminal_and_gets_ctrl_c_once(cluster: Cluster, client: zkv.Client) -> None:
     def read_until(text: bytes) -> None:
         output = b""
@@ -175,7 +169,6 @@ def test_command_has_the_terminal_and_gets_ctrl_c_once(cluster: Cluster, client:
                     os.close(descriptor)
 
 
-@release
 def test_command_inherits_the_descriptors_of_the_caller_and_no_others(cluster: Cluster) -> None:
     def run(*command: str) -> bytes:
         shell = ["bash", "-c", 'PYTHONDEVMODE=1 exec "$@" 2>&1 7< <(echo input)', "-", *command]

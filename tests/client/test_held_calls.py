@@ -10,6 +10,8 @@ import zkv
 from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.commands import Delete
 
+pytestmark = pytest.mark.rule(32)
+
 
 @pytest.fixture
 def address() -> Iterator[str]:

@@ -21,7 +21,7 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.testing import run_jobs
 from zkv.testing.single_node import SingleNode
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 LARGE = "x" * 1_500_000
 
 
@@ -141,6 +141,7 @@ def test_app_returns_in_a_new_cluster_and_its_jobs_precede_new_ones(saved: Path)
         assert_restored(client, "shop")
 
 
+@pytest.mark.promise("cached-results")
 def test_restored_collection_leaves_the_jobs_and_no_result(
     cluster: SingleNode, client: zkv.Client, saved: Path
 ) -> None:

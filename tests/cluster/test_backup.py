@@ -76,6 +76,8 @@ def test_snapshot_has_whole_transfers(client: zkv.Client) -> None:
                 assert total({table: dict(view.scan(table)) for table in TABLES}) == 800
 
 
+@pytest.mark.rule(76)
+@pytest.mark.promise("backups", "versions")
 def test_backup_during_transfers_restores_one_moment(client: zkv.Client, zkv_cluster: Cluster, tmp_path: Path) -> None:
     path, address = str(tmp_path / "backup.zkv"), ["--address", zkv_cluster.address]
     for first in (1_000, 2_000):  # more than one page
@@ -103,7 +105,6 @@ def test_backup_during_transfers_restores_one_moment(client: zkv.Client, zkv_clu
     assert [info.start for info in shard_map.shards if info.table == east.table] == [b"", b"g", b"m"]
 
 
-@pytest.mark.release
 def test_tokens_rise_across_restores(tmp_path: Path) -> None:
     path = str(tmp_path / "backup.zkv")
     with Cluster(nodes=1) as cluster, cluster.client(timeout_s=30) as client:
@@ -137,6 +138,7 @@ def test_new_table_continues_versions_and_ends_waits(client: zkv.Client, zkv_clu
     client.drop_table("again")
 
 
+@pytest.mark.promise("refused-backups")
 def test_damaged_backup_changes_nothing(
     client: zkv.Client, zkv_cluster: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -23,7 +23,7 @@ from zkv.backup.locations import open_location
 from zkv.backup.names import backup_name, backups_in, named
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 ZKV = [sys.executable, "-m", "zkv"]
 ROWS, VALUE_BYTES = 600, 500_000
 KILLED_AFTER_HALF = f"""

@@ -15,6 +15,7 @@ from zkv.testing import Cluster
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
+@pytest.mark.rule(87, cases=["nightly in a directory"])
 @pytest.mark.parametrize("is_continuous", [False, True], ids=["nightly in a directory", "encrypted points in S3"])
 def test_rebuilt_cluster_restores_and_adopts(is_continuous, tmp_path, mock_s3, monkeypatch, capsys):  # noqa: F811
     location, latest = str(tmp_path), []

@@ -20,7 +20,7 @@ from zkv.client.documents import blocking as documents
 from zkv.documents.store.catalogue.garbage import collect_garbage
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 Database = pymongo.database.Database[dict[str, Any]]
 USERS = [{"_id": number, "mail": f"{number}@a", "tags": ["x", number], "bio": "likes tea"} for number in range(1_200)]
 USERS.append({"_id": "large", "mail": "large@a", "bio": "z " * 1_500_000})
@@ -63,6 +63,7 @@ def test_one_table_returns_under_another_name(cluster: Cluster, client: zkv.Clie
     assert (client.get("a", table="orders"), client.get("other")) == (b"1", b"new")
 
 
+@pytest.mark.promise("backups")
 def test_redis_database_returns_as_another_one(cluster: Cluster, tmp_path: Path) -> None:
     fields = {b"%d" % number: b"v" * 200 for number in range(3_000)}
     with redis.Redis.from_url(cluster.redis_url, db=1) as one, redis.Redis.from_url(cluster.redis_url, db=2) as two:

@@ -30,6 +30,7 @@ def merged(client, feed, count):
     return sorted(found)
 
 
+@pytest.mark.rule(95)
 def test_writes_and_transactions_keep_their_order_and_times_over_a_failover(zkv_cluster):
     with zkv_cluster.client(timeout_s=20) as client:
         client.create_table(TABLE, "range", splits=["m"])

@@ -25,7 +25,7 @@ from zkv.cli.main import run
 from zkv.client.transactions.blocking import Transaction
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 LETTERS = "bhpw"
 ACCOUNTS = [(table, f"{letter}/account") for table in ("east", "west") for letter in LETTERS]
 LARGE = random.Random(1).randbytes(3_000_000)
@@ -158,6 +158,7 @@ def test_restore_from_s3_to_the_point_before_a_drop_has_the_right_sums(s3: str, 
         sys.stdout.write(f"{len(killed.points)} + {len(follower.points)} points, by whole shards: {dict(whole)}\n")
 
 
+@pytest.mark.rule(70)
 def test_points_in_a_directory(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     def listed() -> list[dict[str, Any]]:
         capsys.readouterr()

@@ -37,7 +37,6 @@ def check_recovered(cluster: Cluster, rows: int, table: str) -> None:
         assert sum(1 for _ in client.scan(prefix="k")) == rows
 
 
-@pytest.mark.release
 def test_lost_directory_of_single_coordinator_is_recovered_from_nodes() -> None:
     with Cluster(nodes=3) as cluster:
         write_rows(cluster, ROWS)
@@ -74,7 +73,6 @@ def test_group_without_directories_is_recovered_by_command() -> None:
         check_recovered(cluster, BATCH, "after")
 
 
-@pytest.mark.release  # tests of the status cover the text
 def test_coordinators_without_majority_are_listed_with_the_missing_ones() -> None:
     with Cluster(nodes=3, coordinators=3) as cluster:
         for name in ("coordinator2", "coordinator3"):
@@ -92,7 +90,6 @@ def test_coordinators_without_majority_are_listed_with_the_missing_ones() -> Non
         assert "no leader" in subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
 
-@pytest.mark.release
 def test_coordinators_with_new_addresses_find_each_other_by_group() -> None:
     with Cluster(nodes=3, coordinators=3) as cluster, ClaimedPorts(6) as claimed:
         for name in cluster.coordinators:

@@ -67,7 +67,7 @@ def leader(client: zkv.Client) -> str:
     return found[0]
 
 
-@pytest.mark.release
+@pytest.mark.promise("available")
 def test_coordinator_failover_fails_no_data_request(cluster: Cluster) -> None:
     load = CheckedLoad(cluster.address, outstanding=16, clients=2, readers=4, tag="ha")
     with cluster.client(timeout_s=15.0) as client:
@@ -100,7 +100,6 @@ def maps_agree(client: zkv.Client) -> bool:
     return len(coordinators) == 3 and {one["map_version"] for one in coordinators} == {client.shard_map().version}
 
 
-@pytest.mark.release
 def test_leading_coordinator_is_replaced(cluster: Cluster, tmp_path: Path) -> None:
     with ClaimedPorts(2) as claimed, cluster.client() as client:
         listen, publish = claimed.ports

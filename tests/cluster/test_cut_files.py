@@ -115,6 +115,7 @@ def nodes() -> Iterator[SavedCluster]:
         yield cluster
 
 
+@pytest.mark.rule(4, cases=["2"])
 @pytest.mark.parametrize("trial", TRIALS)
 def test_no_acknowledged_write_is_lost(nodes: SavedCluster, trial: int) -> None:
     def check(client: zkv.Client) -> None:

@@ -72,6 +72,7 @@ def test_single_node_serves_its_other_tables_and_can_drop_the_damaged_one(tmp_pa
         fill(client, "orders")
 
 
+@pytest.mark.rule(77)
 def test_only_replica_continues_without_its_lost_rows(tmp_path: Path) -> None:
     with Cluster(1, tmp_path) as cluster, cluster.client(timeout_s=20) as client:
         rows = fill(client, "orders")
@@ -86,7 +87,6 @@ def test_only_replica_continues_without_its_lost_rows(tmp_path: Path) -> None:
         assert list(cluster.folder_of("node1").glob("rows.damaged/*.kept/*.sst"))
 
 
-@pytest.mark.release
 def test_one_command_recovers_all_damaged_shards_of_a_single_node(tmp_path: Path) -> None:
     with Cluster(1, tmp_path) as cluster, cluster.client(timeout_s=20) as client:
         tables = {name: fill(client, name) for name in ("orders", "users")}
@@ -101,7 +101,6 @@ def test_one_command_recovers_all_damaged_shards_of_a_single_node(tmp_path: Path
             assert len(left) > 900
 
 
-@pytest.mark.release
 def test_backup_names_the_damaged_shard_for_which_it_waits(tmp_path: Path) -> None:
     with Cluster(1, tmp_path / "data") as cluster, cluster.client(timeout_s=20) as client:
         flip_bit(cluster, "node1", fill(client, "orders")[KEY])

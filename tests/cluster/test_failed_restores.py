@@ -32,7 +32,7 @@ from zkv.core.shardmap.messages import NodeState, Partitioner
 from zkv.documents.store.layout.collection import Namespace
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 NAMES = ("east", "redis-1")
 TABLES = tuple(ArchivedTable(name, Partitioner.RANGE, 0, b"", 0, ()) for name in NAMES)
 SAVED = {b"%03d" % number: os.urandom(1_000) for number in range(100)}
@@ -334,6 +334,7 @@ def test_old_tables_serve_until_the_switch(
     assert client.get_entry("000", table="east").version > versions[0]
 
 
+@pytest.mark.rule(76)
 def test_failure_before_the_switch_changes_nothing(
     cluster: Cluster,
     client: zkv.Client,

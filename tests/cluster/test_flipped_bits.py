@@ -28,7 +28,7 @@ from zkv.gateway.redis.model import rows as r
 from zkv.storage.errors import DamagedRows
 from zkv.testing import Cluster
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.cluster
 rocks_salvage = pytest.importorskip("zkv.storage.rocks_salvage")
 TRIALS = int(os.environ.get("ZKV_FLIPS", "6"))
 TABLES = ("default", "orders", "queues", "documents", "redis-0")
@@ -215,6 +215,7 @@ def check_parts(client: zkv.Client, saved: Saved, rows: Rows) -> None:
     assert named.isdisjoint(r.prefix_of_page(key) for _, key in saved.rows.keys() - rows.keys())
 
 
+@pytest.mark.rule(85, cases=["0"])
 @pytest.mark.parametrize("trial", range(TRIALS))
 def test_a_flipped_bit_costs_at_most_its_block(saved: Saved, trial: int, tmp_path: Path) -> None:
     cluster, directory = saved.cluster, saved.cluster.folder_of("node1")

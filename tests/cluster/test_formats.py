@@ -24,6 +24,7 @@ def contents(path: Path) -> dict[str, tuple[bytes, int]]:
     }
 
 
+@pytest.mark.promise("known-formats", cases=["node1"])
 @pytest.mark.parametrize("name", ["node1", "coordinator"])
 def test_process_refuses_a_newer_format_unchanged(cluster: Cluster, name: str) -> None:
     with cluster.client() as client:

@@ -13,7 +13,7 @@ from zkv.testing import Cluster
 from zkv.testing.cluster import Place
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.skipif(not hasattr(os, "sched_getaffinity"), reason="needs Linux")
 def test_leaders_gather_under_load_and_spread_when_that_is_turned_off(capsys: pytest.CaptureFixture[str]) -> None:
     two_cores = Place(within=("taskset", "-c", ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))))

@@ -31,7 +31,7 @@ def slow_nodes(cluster: Cluster) -> dict[str, str]:
     return {row["id"]: row["slow"] for row in rows if row["slow"]}
 
 
-@pytest.mark.release
+@pytest.mark.release  # a busy machine can hide a slow node
 def test_node_with_a_fifth_of_the_cpu_is_named(cluster: Cluster) -> None:
     assert run(cluster, "health", "--wait", "60") == (0, "healthy: every shard has a leader and all its copies\n")
     with SlowProcess(cluster.pid("node2")):
@@ -42,7 +42,8 @@ def test_node_with_a_fifth_of_the_cpu_is_named(cluster: Cluster) -> None:
     wait_until(lambda: slow_nodes(cluster) == {}, "no node is slow")
 
 
-@pytest.mark.parametrize("reason", ["disk", pytest.param("network", marks=pytest.mark.release)])
+@pytest.mark.release  # a busy machine can hide a slow node
+@pytest.mark.parametrize("reason", ["disk", "network"])
 def test_node_with_slow_disk_or_network_is_named(cluster: Cluster, tmp_path: Path, reason: str) -> None:
     assert run(cluster, "health", "--wait", "60")[0] == 0
     cluster.kill("node3")
@@ -60,7 +61,6 @@ def test_node_with_slow_disk_or_network_is_named(cluster: Cluster, tmp_path: Pat
     cluster.start("node3")
 
 
-@pytest.mark.release
 def test_health_reports_missing_copies_and_leaders_and_waits_for_them(cluster: Cluster) -> None:
     assert run(cluster, "health", "--wait", "60")[0] == 0
     cluster.kill("node2")
@@ -77,7 +77,6 @@ def test_health_reports_missing_copies_and_leaders_and_waits_for_them(cluster: C
     assert run(cluster, "status", "--check")[0] == 0
 
 
-@pytest.mark.release
 def test_status_without_coordinator_and_majority_names_no_failed_node_as_leader(cluster: Cluster) -> None:
     assert run(cluster, "health", "--wait", "60")[0] == 0
     for name in ("coordinator", "node2", "node3"):
@@ -93,7 +92,6 @@ def test_status_without_coordinator_and_majority_names_no_failed_node_as_leader(
     cluster.start("coordinator", "node2", "node3")
 
 
-@pytest.mark.release
 def test_next_node_may_stop_once_health_succeeds() -> None:
     with Cluster(nodes=3) as cluster, cluster.client(timeout_s=30.0) as client:
         assert run(cluster, "tune", "--rate", str(2 << 20))[0] == 0
@@ -109,7 +107,6 @@ def test_next_node_may_stop_once_health_succeeds() -> None:
         client.mput({f"new{number}": "x" for number in range(100)})
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("name", ["node3", "coordinator"])
 def test_hung_disk_is_not_healthy(cluster: Cluster, tmp_path: Path, name: str) -> None:
     cluster.kill(name)

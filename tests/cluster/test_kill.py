@@ -13,7 +13,8 @@ pytestmark = pytest.mark.cluster
 SHORTER = {"absence": partial(absence, lasting_s=4.0)}  # the full minute: python -m tests.cluster.rounds
 
 
-@pytest.mark.parametrize("kind", [pytest.param(one, marks=[pytest.mark.release] * (one == "absence")) for one in KINDS])
+@pytest.mark.promise("durable", cases=["everything"])
+@pytest.mark.parametrize("kind", KINDS)
 def test_killed_process_causes_no_lost_write_or_stale_read(cluster: Cluster, kind: str) -> None:
     load = CheckedLoad(cluster.address, tag=kind, rest_s=0)
     load.start()

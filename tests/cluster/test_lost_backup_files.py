@@ -160,7 +160,6 @@ def verifies(*words):
     return run(["backups", "verify", *words]) == 0
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("is_shared", [False, True], ids=["one cluster", "two clusters"])
 def test_verify_passes_exactly_if_restore_does(sites, location, accepts, is_shared):
     chain, path = fill(location, sites, is_shared=is_shared), location.address()
@@ -177,7 +176,6 @@ def test_verify_passes_exactly_if_restore_does(sites, location, accepts, is_shar
         assert not (is_lost and verifies(path, "--all")), (name, fault)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("is_shared", [False, True], ids=["one cluster", "two clusters"])
 def test_next_point_after_a_start_can_be_restored(sites, location, is_shared):
     chain = fill(location, sites, is_shared=is_shared)
@@ -190,7 +188,6 @@ def test_next_point_after_a_start_can_be_restored(sites, location, is_shared):
         sites[0].client.drop_table("copy")
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("fault", ["deleted", "shortened"])
 def test_next_point_of_a_running_process_can_be_restored(sites, location, fault):
     """The files are those of the predecessor, and the first segment of the process itself."""
@@ -210,7 +207,7 @@ def test_next_point_of_a_running_process_can_be_restored(sites, location, fault)
             put_file(location, one, original.get(one))
 
 
-@pytest.mark.release
+@pytest.mark.rule(100)
 def test_prune_keeps_a_chain_that_can_be_restored(sites, location, accepts):
     chain, path = fill(location, sites, is_shared=False), location.address()
     older = Timeline(files_of(location)).points[1]

@@ -16,7 +16,7 @@ import zkv
 from tests.cluster.waits import wait_until
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 
 PAGE = Path(__file__).parents[2] / "docs/operate/emergencies.md"
 LOST = ("coordinator2", "node2", "coordinator3", "node3")
@@ -49,6 +49,7 @@ def recover_by_the_page(cluster: Cluster) -> None:
         assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.rule(84)
 def test_two_of_three_machines_are_lost_under_load() -> None:
     everywhere: list[bytes] = []
     on_two: list[bytes] = []

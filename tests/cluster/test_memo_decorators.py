@@ -12,7 +12,7 @@ import pytest
 import zkv
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 RUNS = count()
 
 

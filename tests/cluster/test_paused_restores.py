@@ -10,7 +10,7 @@ from zkv.cli.main import run
 from zkv.core.formats.queues import pause_key_of
 from zkv.testing import Cluster, run_jobs
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(scope="module")

@@ -29,7 +29,7 @@ async def put_jobs(address: str, jobs: int) -> None:
 
 
 @pytest.mark.cluster
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(900)  # a queue that stands still fails earlier, in one of the waits
 @pytest.mark.parametrize("jobs", [1_000, 5_000])
 def test_each_job_is_acknowledged_once_although_workers_and_a_node_are_killed(jobs: int) -> None:

@@ -49,6 +49,7 @@ def hit(client: zkv.Client, read: Callable[[], Any]) -> Any:
         assert time.monotonic() < end_s, "the cache does not answer"
 
 
+@pytest.mark.rule(61)
 def test_hits_show_the_writes_of_all_clients(cluster: Cluster, client: zkv.Client) -> None:
     with cluster.client(timeout_s=20) as other:
         assert hit(client, lambda: client.get("k")) is None
@@ -94,6 +95,7 @@ def test_hit_checks_its_arguments_and_ends_with_the_client(cluster: Cluster, cli
             zkv.connect(cluster.address, **options)
 
 
+@pytest.mark.rule(61)
 def test_forked_child_has_a_cache_of_its_own(cluster: Cluster, client: zkv.Client) -> None:
     hit(client, lambda: client.get("forked"))
 

@@ -31,7 +31,7 @@ from zkv.documents.store.spreading.cut_requests import cut_collection
 from zkv.gateway.redis.engine.sweeper import Sweeper
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 ITEMS = [b"%04d" % number * 250 for number in range(3_000)]
 KILLED = """
 import os, signal, sys

@@ -19,7 +19,7 @@ from zkv.core.shard.commands import Put
 from zkv.testing import run_jobs
 from zkv.testing.single_node import SingleNode
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 Command = Callable[[str], str]
 
 

@@ -11,7 +11,7 @@ from zkv.gateway.redis.server.topology.sentinel_mode import SentinelMode
 from zkv.gateway.service import SETTINGS_TABLE
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 MEMBERS = {
     TABLE: [GATEWAY_MEMBERS + b"a", GATEWAY_ROUTERS + b"a", GATEWAYS + b"primary"],
     SETTINGS_TABLE: [f"{mode.name}/127.0.0.1:1".encode() for mode in (ClusterMode, SentinelMode)],

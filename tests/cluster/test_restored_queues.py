@@ -40,7 +40,6 @@ def test_delay_that_begins_before_the_rows_arrive_counts_from_the_saved_time(
         assert min(times_ms) >= AGE_MS
 
 
-@pytest.mark.release
 def test_job_that_is_delayed_right_after_the_creation_of_its_table_keeps_its_delay(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

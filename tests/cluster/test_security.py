@@ -54,6 +54,7 @@ def test_writes_continue_after_the_leader_fails(cluster: Cluster, client: zkv.Cl
     cluster.wait_until_whole()
 
 
+@pytest.mark.promise("secure")
 def test_client_without_keys_gets_the_reason_at_once(cluster: Cluster) -> None:
     with pytest.raises(zkv.ProtocolError) as raised:
         zkv.connect(*cluster.addresses(), timeout_s=TIMEOUT_S)
@@ -126,6 +127,7 @@ def test_connections_without_keys_take_little_memory(cluster: Cluster, client: z
         stranger.close()
 
 
+@pytest.mark.promise("secure")
 def test_gateway_is_a_client_with_keys(cluster: Cluster, client: zkv.Client) -> None:
     client.put("greeting", "hello")
     with ClaimedPorts(1) as claimed:

@@ -95,6 +95,7 @@ def test_write_is_read_back(cluster: Cluster, name: str) -> None:
     assert INTERFACES[name].read(cluster, f"first-{name}") == "red shoes"
 
 
+@pytest.mark.promise("applied-once", "available", "durable", "linearizable")
 def test_killed_leader_causes_no_lost_write_or_stale_read(cluster: Cluster) -> None:
     load = CheckedLoad(cluster.address, outstanding=16, readers=4)
     load.start()
@@ -104,6 +105,7 @@ def test_killed_leader_causes_no_lost_write_or_stale_read(cluster: Cluster) -> N
     assert found.operations > 0
 
 
+@pytest.mark.promise("durable")
 def test_writes_survive_when_every_process_is_killed(cluster: Cluster) -> None:
     for name, interface in INTERFACES.items():
         interface.write(cluster, f"kept-{name}", f"written by {name}")

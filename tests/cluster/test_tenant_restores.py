@@ -186,6 +186,7 @@ def test_paused_restore_runs_no_job_of_a_tenant(
     billing.assert_jobs({name: name for name in NAMES})
 
 
+@pytest.mark.rule(107, cases=["full.zkv"])
 @pytest.mark.parametrize("source", ["full.zkv", "points --to latest", "acme.zkv"])
 def test_one_tenant_returns_in_its_place(cluster: SingleNode, client: zkv.Client, saved: Path, source: str) -> None:
     assert command(cluster, saved, "restore full.zkv --app billing") == 0

@@ -27,6 +27,7 @@ def client(zkv_cluster: Cluster) -> Iterator[zkv.Client]:
         client.drop_table(TABLE)
 
 
+@pytest.mark.promise("transactions")
 def test_concurrent_transfers_keep_the_sum(client: zkv.Client) -> None:
     sums: list[int] = []
 

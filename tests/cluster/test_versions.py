@@ -41,6 +41,7 @@ def with_version(protocol: int, command: list[str]) -> list[str]:
     return [python, "-c", RUN_WITH_VERSION, str(protocol), *arguments]
 
 
+@pytest.mark.promise("protocols")
 @pytest.mark.parametrize("protocol", NEIGHBOURS)
 def test_node_one_version_apart_is_a_full_member(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, protocol: int
@@ -107,6 +108,7 @@ def test_peer_two_versions_apart_is_refused(cluster: Cluster) -> None:
         client.put("after", "that")
 
 
+@pytest.mark.promise("protocols")
 def test_client_two_versions_apart_is_refused(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:

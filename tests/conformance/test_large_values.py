@@ -39,6 +39,7 @@ def key(request: pytest.FixtureRequest) -> bytes:
     return request.node.name.encode()
 
 
+@pytest.mark.rule(56)
 def test_calls_on_keys_take_and_return_large_values(client: Any, key: bytes) -> None:
     version = client.put(key, LARGE, if_absent=True, ttl_s=60)
     entry = client.get_entry(key)

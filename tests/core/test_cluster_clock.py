@@ -4,6 +4,8 @@ import pytest
 
 from zkv.core.cluster_clock import DOWN, ClusterClock, Reading
 
+pytestmark = pytest.mark.rule(75)
+
 SILENT, STOPPED, OLD = "silent", "stopped", "old"
 Host = float | str  # the error of its clock, or why it gives no reading
 

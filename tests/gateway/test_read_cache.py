@@ -101,6 +101,7 @@ def test_hit_checks_the_expiry_time(shared: Simulation, monkeypatch: pytest.Monk
     assert reader("GET e") is None
 
 
+@pytest.mark.rule(40)
 def test_find_by_id_sees_each_change_at_once(shared: Simulation) -> None:
     reader, other = (shared.run(shared.driver.mongo(gateway, is_hasty=False)) for gateway in (0, 1))
 
@@ -137,6 +138,7 @@ def test_cached_rows_count_for_the_process(shared: Simulation, monkeypatch: pyte
     assert left - budget.PROCESS.left() == 100
 
 
+@pytest.mark.rule(45)
 def test_revoked_right_ends_hits_and_a_killed_gateway_delays_a_write_once(own: Simulation) -> None:
     reader, other = Redis(own, 0), Redis(own, 1)
     access = own.gateways[0]._services["redis"]._server._access
@@ -163,7 +165,7 @@ def ask(port: int, method: str, path: str, body: str = "") -> str:
 
 
 @pytest.mark.cluster
-@pytest.mark.release
+@pytest.mark.slow
 def test_http_hits_unless_the_cache_is_off(zkv_cluster: Cluster) -> None:
     def hits(port: int) -> int:
         (line,) = [one for one in ask(port, "GET", "/metrics").splitlines() if one.startswith(HITS)]

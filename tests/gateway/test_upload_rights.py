@@ -15,6 +15,8 @@ from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.service import RedisServer
 
+pytestmark = pytest.mark.rule(50)
+
 POLICY = rules_of(reader=(Right.READ, "*"), writer=(Right.WRITE, "redis-0"))
 VALUE = bytes(100_000)
 

@@ -98,6 +98,7 @@ def test_the_nodes_read_no_more_in_a_pass_with_ten_times_the_keys_without_pages(
         assert 0 < costs[1][name] <= costs[0][name] + slack
 
 
+@pytest.mark.rule(66)
 def test_garbage_goes_and_live_pages_stay(cluster):
     async def run():
         await send(cluster, ("RPUSH", "kept", *ITEMS), ("RPUSH", "old", *ITEMS))
@@ -153,6 +154,7 @@ async def evict_renamed(cluster):
     await cluster.client.delete(r.metadata_key(b"a"), table="redis-0")
 
 
+@pytest.mark.rule(66, cases=["watch"])
 @pytest.mark.parametrize("write", [watch, expire_field, restore_string, evict_renamed])
 def test_what_becomes_garbage_without_a_further_write_goes(cluster, write):
     async def run():

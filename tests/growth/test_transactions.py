@@ -106,6 +106,7 @@ def test_list_of_values_needs_about_as_many_round_trips_as_outside(cluster: Coun
     assert inside <= outside + 2 < 50
 
 
+@pytest.mark.rule(74)
 def test_hot_document_is_a_queue_and_repeats_no_unrelated_transaction(cluster: CountedCluster) -> None:
     shop, attempts, payments = cluster.client.documents("bank"), Counter(), 20
 

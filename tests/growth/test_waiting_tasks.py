@@ -63,7 +63,7 @@ def work_beside(waiting: int, task: TaskOptions) -> list[Counter[str]]:
     ("limit", "waiting"),
     [
         pytest.param("rate", 2_000, marks=pytest.mark.slow),
-        pytest.param("concurrency", 100_000, marks=pytest.mark.release),
+        pytest.param("concurrency", 100_000, marks=pytest.mark.slow),
     ],
 )
 def test_other_keys_and_an_idle_minute_cost_as_without_the_waiting_jobs(limit: str, waiting: int, monkeypatch) -> None:

@@ -203,6 +203,7 @@ def test_a_duplicate_that_a_lost_entry_has_allowed_is_moved():
     assert valid_ids(shop) == sorted(ids)
 
 
+@pytest.mark.rule(85)
 def test_a_document_can_change_before_each_request_of_the_repair():
     for moment in count():
         shop = Shop()

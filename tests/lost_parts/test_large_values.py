@@ -10,6 +10,8 @@ from zkv.core.shard.large_values.rows import piece_key, upload_key
 from zkv.lost_parts.large_values import delete_incomplete_values
 from zkv.lost_parts.losses import Loss, has_key
 
+pytestmark = pytest.mark.rule(85)
+
 APPENDED = [b"log" + number.to_bytes(8) for number in (5, 2**60)]
 VALUES = {
     key: LargeValue(upload, 3, 1, b"", is_appended=key in APPENDED)

@@ -109,6 +109,7 @@ def test_a_sorted_set_with_one_outdated_tree_is_deleted(database):
     assert said == ["Deleted the Redis key 'ZADD' of table redis-0: part of its data was lost."]
 
 
+@pytest.mark.rule(85)
 @pytest.mark.parametrize(
     ("command", "left"), [(("SET", "a", "new"), {"a"}), (("RENAME", "a", "b"), set()), (("RPUSH", "a", "x"), set())]
 )

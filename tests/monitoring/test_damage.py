@@ -20,6 +20,7 @@ def test_findings_and_repairs_are_shown() -> None:
     assert any("n1 has damaged rows in shard 4" in line for line in summary["warnings"])
 
 
+@pytest.mark.rule(77)
 @pytest.mark.parametrize("damaged", range(4))
 def test_damaged_replicas_are_no_copies(damaged: int) -> None:
     fake = serving_cluster(*NODES)

@@ -11,6 +11,8 @@ from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.lagging_copies import RecentCommits, read_until_caught_up
 from zkv.monitoring.problems import all_missing, problems, warnings
 
+pytestmark = pytest.mark.rule(68)
+
 
 def check(change: Callable[[Answers, float], object]) -> tuple[list[str], float]:
     """Return the lines of health and the time that it took. `change` gets the answers and the time of each reading."""

@@ -188,6 +188,7 @@ def test_verify_names_each_kind_of_difference() -> None:
     ]
 
 
+@pytest.mark.rule(62)
 def test_document_that_meets_an_outdated_one_in_a_unique_index_is_read_again() -> None:
     importer = with_users(12)
     importer.run()

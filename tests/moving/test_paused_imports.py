@@ -19,7 +19,7 @@ from zkv.moving.redis.target import Target
 from zkv.moving.saved_state import TABLE, StateRows
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 
 TIMEOUT_S = 30
 

@@ -21,7 +21,7 @@ from zkv.moving.move import Options, Report, Run, run_move
 from zkv.moving.sources import opened
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture

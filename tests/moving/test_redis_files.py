@@ -80,6 +80,7 @@ def test_a_file_is_imported_compared_and_exported(cluster, imported, tmp_path, m
     assert [one.split(": ")[1] for one in report["differences"]] == ["the expiry times differ", "the values differ"]
 
 
+@pytest.mark.rule(62)
 def test_an_interrupted_import_continues(cluster, imported, tmp_path, monkeypatch):
     monkeypatch.setattr(file_move, "BATCH_KEYS", 2)
     path = saved(tmp_path / "dump.rdb", [Record(2, b"%d" % one, b"v") for one in range(7)])
@@ -122,7 +123,6 @@ def test_more_keys_than_one_request_takes(imported, tmp_path):
     assert (imported(path)[0], imported(path, "--verify")[1]["compared"]) == (0, 1_100)
 
 
-@pytest.mark.release
 def test_the_gateway_uses_imported_keys_and_renamed_ones_are_exported(cluster, imported, tmp_path):
     jobs = Items(ListValue, [[b"%0100d" % one for one in range(30_000)]])
     member = bytes(8_000_001)

@@ -5,6 +5,8 @@ import pytest
 from zkv.errors import AccessDeniedError, NotPossible, Unavailable
 from zkv.moving.redis.replica_lag import Catching
 
+pytestmark = pytest.mark.rule(62)
+
 SOURCE = [("source", 1)]
 
 

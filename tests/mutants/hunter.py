@@ -6,13 +6,14 @@ import re
 import subprocess
 import sys
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from tests.mutants.mutant import Mutant, OutdatedMutant, copy_tree
+from tests.mutants.record import SEED
 
 _LIMIT_S = 1_800.0  # for one process of pytest or of the simulator
-_SEED = "simulator, seed "
 _UNKNOWN_NAME = re.compile(r"NameError|AttributeError: (?!'NoneType')")
 _FAILED_TEST = re.compile(r"^(?:FAILED|ERROR) (\S+?::[^\s\[]+(?:\[.*?\])?)(?: - |$)", re.MULTILINE)
 
@@ -46,12 +47,18 @@ class Hunter:
         self._confirms = confirms
         self._passing: set[tuple[str, tuple[str, ...]]] = set()  # what has passed without a fault, and its kinds
 
-    def hunt(self, mutant: Mutant, recorded: str = "") -> Catch:
-        """Try the `recorded` seed or test, then the tests that the mutant names, then its seeds."""
+    def hunt(self, mutant: Mutant, recorded: str = "", witnesses: Sequence[str] | None = None) -> Catch:
+        """Try the `recorded` seed or test, then the tests that the mutant names, then its seeds.
+
+        If `witnesses` are given, only these tests count.
+        """
         began_s = time.monotonic()
         try:
             with mutant.applied(self._copy):
-                by, said = self._search(mutant, recorded)
+                if witnesses is None:
+                    by, said = self._search(mutant, recorded)
+                else:
+                    by, said = self._search_witnesses(mutant, recorded, witnesses)
             if by:
                 self._check_without_fault(by, mutant.kinds)
                 self._confirm(mutant, by)
@@ -71,6 +78,13 @@ class Hunter:
         count = self._seeds or mutant.seeds
         return self._failed_seed(1, count, mutant.kinds) or ("", f"not in {count} seeds; {mutant.why}")
 
+    def _search_witnesses(self, mutant: Mutant, recorded: str, witnesses: Sequence[str]) -> tuple[str, str]:
+        is_witness = recorded.startswith(SEED) or recorded in witnesses or recorded.partition("[")[0] in witnesses
+        if is_witness and self._still_fails(recorded, mutant.kinds):
+            return recorded, "as recorded"
+        failed_test = self._failed_test(*witnesses) if witnesses else ""
+        return failed_test, "by a witness" if failed_test else "no witness of its rule fails"
+
     def _still_fails(self, recorded: str, kinds: tuple[str, ...]) -> bool:
         try:
             return self._fails(recorded, kinds)
@@ -83,14 +97,14 @@ class Hunter:
         self._passing.add((by, kinds))
 
     def _confirm(self, mutant: Mutant, by: str) -> None:
-        if self._confirms and not by.startswith(_SEED):  # a seed always has the same result
+        if self._confirms and not by.startswith(SEED):  # a seed always has the same result
             with mutant.applied(self._copy):
                 if not self._failed_test(by):
                     raise NoVerdict(f"{by} has failed by chance: it also passes with the fault")
 
     def _fails(self, by: str, kinds: tuple[str, ...]) -> bool:
-        if by.startswith(_SEED):
-            return self._failed_seed(int(by.removeprefix(_SEED)), 1, kinds) is not None
+        if by.startswith(SEED):
+            return self._failed_seed(int(by.removeprefix(SEED)), 1, kinds) is not None
         return bool(self._failed_test(by))
 
     def _failed_seed(self, first: int, count: int, kinds: tuple[str, ...]) -> tuple[str, str] | None:
@@ -103,7 +117,7 @@ class Hunter:
         found = json.loads(ended.stdout)
         if found is not None and _UNKNOWN_NAME.match(found["failure"]):
             raise NoVerdict(f"the mutant uses a name that the tree does not have: {found['failure']}")
-        return None if found is None else (f"{_SEED}{found['seed']}", found["failure"])
+        return None if found is None else (f"{SEED}{found['seed']}", found["failure"])
 
     def _failed_test(self, *tests: str) -> str:
         """Return the first test that fails, or an empty string."""

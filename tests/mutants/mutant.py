@@ -34,7 +34,9 @@ class Edit:
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """One fault. `rule` is the design rule that the fault breaks, `breaks` is the effect on a cluster.
+    """One fault. `rule` is the number of the rule or the name of the promise that it breaks, or several with commas.
+
+    `breaks` is the effect on a cluster.
 
     The simulator finds the fault within `seeds` seeds, counted from 1. With `seeds` 0 the simulator does not find it:
     `why` gives the reason, and `tests` find it. `elastic` simulates with `zkv sim --elastic`. `include`: kinds of load
@@ -56,6 +58,11 @@ class Mutant:
         assert self.seeds or (self.tests and self.why), (
             f"{self.name}: name seeds, or tests and the reason why no seed fails"
         )
+
+    @property
+    def rules(self) -> list[str]:
+        """The rules and promises whose witnesses must catch the fault."""
+        return self.rule.split(", ")
 
     @property
     def kinds(self) -> tuple[str, ...]:

@@ -5,6 +5,7 @@ Finds a failure in a copy. Prints one line of JSON: the failed seed with its fir
 
 import json
 import sys
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
@@ -22,12 +23,15 @@ def first_failure(first: int, count: int, plan: Plan) -> dict[str, object] | Non
     return None
 
 
-if __name__ == "__main__":
-    given = sys.argv[3:]
+def plan_of(given: Sequence[str]) -> Plan:
+    """Return the plan for the `kinds` of a mutant."""
     kinds = tuple(kind for kind in given if kind not in ("elastic", "quiet", "cache", "crossed", "lone"))
     gateways = 2 if any(kind in LOADS for kind in kinds) else 0
     chosen = Plan(gateways=gateways, elastic="elastic" in given, quiet="quiet" in given, include=kinds)
     chosen = Plan(crossed=True, include=kinds) if "crossed" in given else chosen
     chosen = for_caches(chosen) if "cache" in given else chosen
-    chosen = replace(chosen, lone=True, twins=True) if "lone" in given else chosen
-    sys.stdout.write(json.dumps(first_failure(int(sys.argv[1]), int(sys.argv[2]), chosen)))
+    return replace(chosen, lone=True, twins=True) if "lone" in given else chosen
+
+
+if __name__ == "__main__":
+    sys.stdout.write(json.dumps(first_failure(int(sys.argv[1]), int(sys.argv[2]), plan_of(sys.argv[3:]))))

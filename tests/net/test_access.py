@@ -24,6 +24,7 @@ def changed(position: int, frame: bytes) -> list[bytes]:
     return [*REQUEST[:position], frame, *REQUEST[position + 1 :]]
 
 
+@pytest.mark.promise("secure")
 @pytest.mark.parametrize(
     ("request_frames", "status"),
     [

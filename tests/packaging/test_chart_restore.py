@@ -108,7 +108,7 @@ def backup_loss_and_restore(directory: Path) -> None:
     assert cluster.problems == []
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.cluster
 @pytest.mark.timeout(600)
 @pytest.mark.skipif(not all(map(shutil.which, ("helm", "weed"))), reason="needs helm, and `weed` of SeaweedFS")

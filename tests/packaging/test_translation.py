@@ -13,6 +13,7 @@ from tools.extensions import compilable
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.promise("compiled")
 @pytest.mark.timeout(1_200)
 def test_mypyc_translates_the_hot_modules(tmp_path):
     """The C compiler would take minutes more, so it does not run here."""
@@ -23,6 +24,7 @@ def test_mypyc_translates_the_hot_modules(tmp_path):
     subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True)
 
 
+@pytest.mark.promise("compiled")
 def test_no_compiled_named_tuple_has_a_field_of_type_object():
     """mypyc translates such a class, but the import of its module raises KeyError. `Any` works."""
     fields = [

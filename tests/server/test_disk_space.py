@@ -113,6 +113,7 @@ def test_small_deletions_cause_no_compaction(tmp_path: Path) -> None:
     driver.store.close()
 
 
+@pytest.mark.rule(6)
 def test_memtables_are_written_whole_while_a_compaction_may_flush(tmp_path: Path) -> None:
     driver = Driver(tmp_path, "rocksdb")
     driver.write(1, 12)

@@ -20,6 +20,8 @@ from zkv.server.settings import NodeSettings
 from zkv.testing.ports import ClaimedPorts
 from zkv.wire import codec
 
+pytestmark = pytest.mark.rule(8)
+
 
 @pytest.fixture
 def process(tmp_path: Path) -> Iterator[NodeProcess]:

@@ -15,6 +15,8 @@ from zkv.server.store import Store
 from zkv.storage.errors import DamagedRows
 from zkv.storage.salvage import record_finding
 
+pytestmark = pytest.mark.rule(77)
+
 pytest.importorskip("rocksdict")
 
 

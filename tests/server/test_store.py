@@ -18,6 +18,8 @@ from zkv.storage.disk_reserve import file_sizes
 from zkv.storage.errors import CorruptionError, DiskFull, FlushFailed
 from zkv.storage.open_engine import Kind
 
+pytestmark = pytest.mark.rule(4, 5, 6, 7)
+
 ROWS = {b"r" + number.to_bytes(8, "big"): b"x" * 100 for number in range(5_000)}
 LOGGED = LogBatch((LogItem(ReplicaId(1), start=EntryId(1, 1), hard_state=HardState(1, ReplicaId(1)), commit=1),))
 

@@ -86,6 +86,7 @@ def test_load_divides_independent_collections(shop: Shop) -> None:
     assert len(shop.borders_after(step)) == 1
 
 
+@pytest.mark.rule(53, cases=["QuotaExceeded"])
 @pytest.mark.parametrize("refusal", [QuotaExceeded, OutOfDiskSpace])
 def test_a_full_app_takes_no_jobs_or_results_but_can_be_emptied(shop: Shop, refusal: type[ZkvError]) -> None:
     async def fill() -> None:

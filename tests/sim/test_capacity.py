@@ -9,6 +9,7 @@ from zkv.ids import NodeId
 from zkv.lab.sim.capacity.events import CapacitySimulation
 
 
+@pytest.mark.rule(57)
 @pytest.mark.slow
 def test_events_have_their_results_with_work_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in {"SHARDS_PER_TURN": 10, "MAP_BYTES_PER_TURN": 1, "REGISTRATION_MAP_BYTES_MAX": 0}.items():

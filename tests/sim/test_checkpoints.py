@@ -98,6 +98,7 @@ def restart_all(group: GroupCluster) -> None:
     group.wait_until(lambda: group.results == [None] * group.created and group.all_serve(), 20)
 
 
+@pytest.mark.rule(5)
 def test_checkpoint_at_each_batch_of_nodes(steps: Steps) -> None:
     group = GroupCluster()
     nodes = group.cluster.nodes

@@ -66,6 +66,7 @@ def test_recovery_is_repeated_after_a_power_cut(after_ms: int) -> None:
     assert site.has("a")
 
 
+@pytest.mark.rule(84)
 def test_two_machines_that_return_together_are_kept_out() -> None:
     site = Machines()
     lose_two(site)
@@ -95,6 +96,7 @@ def test_two_machines_that_return_together_are_kept_out() -> None:
     assert site.has("a", "b")
 
 
+@pytest.mark.rule(84, cases=["node3"])
 @pytest.mark.parametrize("reached", ["node3", "coordinator3", "coordinator4"])
 def test_returning_nodes_stop_for_good_if_they_reach_any_recovered_process(reached: str) -> None:
     site = Machines(coordinators=4)
@@ -248,6 +250,7 @@ def test_frozen_source_keeps_its_rows_if_the_target_lags(target_lacks: EntryKind
     site.put("y")
 
 
+@pytest.mark.rule(23)
 def test_source_takes_no_write_that_its_target_would_replace() -> None:
     site = merge_beside_a_lagging_node(EntryKind.MERGE, is_source_frozen=False)
     site.run_for(2_000)

@@ -76,6 +76,7 @@ def test_refresh_returns_only_the_wanted_collections_and_kinds(shop: FollowedTen
     assert shop.refreshed(follower) == [name, document(OWN)]
 
 
+@pytest.mark.rule(36)
 def test_thousand_busy_tenants_add_no_work_to_a_watcher_or_a_refresh(shop: FollowedTenants, work: Counter[str]) -> None:
     follower, feed = shop.follower(collection(OWN)), feed_of(collection(OWN), shop.cursor_of(collection(OWN)))
     untimed = shop.cursor_of(collection(OWN), times=False)
@@ -97,6 +98,7 @@ def test_thousand_busy_tenants_add_no_work_to_a_watcher_or_a_refresh(shop: Follo
     assert len(shop.keys_after(collection(OWN), untimed, times=False)) == work["changes"] == 6
 
 
+@pytest.mark.rule(36)
 def test_feed_that_is_ahead_of_a_new_index_misses_nothing(
     monkeypatch: pytest.MonkeyPatch, shop: FollowedTenants
 ) -> None:
@@ -111,6 +113,7 @@ def test_feed_that_is_ahead_of_a_new_index_misses_nothing(
     assert shop.refreshed(follower) == keys
 
 
+@pytest.mark.rule(36)
 @pytest.mark.usefixtures("short_history")
 def test_new_leader_logs_no_drop_before_its_index_is_complete(
     monkeypatch: pytest.MonkeyPatch, shop: FollowedTenants
@@ -174,6 +177,7 @@ async def write_both(shop: FollowedTenants) -> None:
             txn.put(document(tenant), b"1", table=DOCUMENTS)
 
 
+@pytest.mark.rule(96, cases=["500"])
 @pytest.mark.parametrize("tenant", [0, OWN])
 def test_refresh_has_an_acknowledged_transaction_that_is_still_a_lock(shop: FollowedTenants, tenant: int) -> None:
     shop.order(admin.split_table(DOCUMENTS, collection(OWN)))
@@ -186,6 +190,7 @@ def test_refresh_has_an_acknowledged_transaction_that_is_still_a_lock(shop: Foll
     assert shop.complete(refresh_at_once()) == 1
 
 
+@pytest.mark.rule(96)
 def test_refresh_has_all_of_a_transaction_between_the_replies_of_two_shards(shop: FollowedTenants) -> None:
     shop.order(admin.split_table(DOCUMENTS, collection(OWN)))
     steps = shop.follower(collection(0), collection(OWN)).refresh()
@@ -264,6 +269,7 @@ def test_shard_without_a_feed_has_no_index(shop: FollowedTenants) -> None:
     assert (kept.keep_ms, kept.index) == (0, None)
 
 
+@pytest.mark.rule(36)
 @pytest.mark.usefixtures("short_history")
 def test_quiet_feed_keeps_its_place_through_splits_merges_failovers_and_snapshots(shop: FollowedTenants) -> None:
     early = shop.cursor_of(collection(OWN))
@@ -295,6 +301,7 @@ def test_quiet_feed_keeps_its_place_through_splits_merges_failovers_and_snapshot
             shop.keys_after(prefix, cursor)
 
 
+@pytest.mark.rule(36, cases=["drop before the leader logs one", "more groups than the record has"])
 @pytest.mark.usefixtures("short_history")
 @pytest.mark.parametrize("cause", ["more groups than the record has", "drop before the leader logs one"])
 def test_loss_is_told_if_the_shard_cannot_know_the_dropped_groups(

@@ -46,7 +46,6 @@ def test_commit_times_do_not_stand_still(calm: CalmCluster) -> None:
     assert 2 <= calm.insert("orders", 2)["operationTime"].time - first.time <= 4
 
 
-@pytest.mark.release
 def test_crossed_run_follows_a_new_copy() -> None:
     report = simulate(1, Plan(crossed=True, include=(STREAM_TIMES, CORRECTED_CLOCKS), network="loopback"))
     assert (report.result, report.failures) == ("passed", [])

@@ -10,6 +10,7 @@ from zkv.lab.sim.run import simulate
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.rule(116, cases=["1"])
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_count_in_steps_always_finds_the_same_number(seed: int) -> None:
     report = simulate(seed, Plan(crossed=True, include=(COUNTED_ENTRIES, matrix.SPLIT, matrix.LEADER_CHANGE)))

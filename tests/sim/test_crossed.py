@@ -79,7 +79,7 @@ def test_each_use_belongs_to_one_kind_of_load() -> None:
     assert sorted(use for kind in KINDS for use in kind.uses) == sorted(USES)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_seed_replays_and_a_plan_skips_a_shot() -> None:
     plan = Plan(crossed=True, include=matrix.NATIVE_USES)
     report = simulate(4, plan)
@@ -88,7 +88,7 @@ def test_seed_replays_and_a_plan_skips_a_shot() -> None:
     assert "shot 1" not in simulate(4, Plan(crossed=True, include=matrix.NATIVE_USES, skip=("shot 1",))).strikes
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_command_prints_the_sum_of_parallel_runs(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["sim", "--runs", "2", "--jobs", "2", "--coverage", "--json"]) == 0
     *reports, last = map(json.loads, capsys.readouterr().out.splitlines())
@@ -99,7 +99,7 @@ def test_command_prints_the_sum_of_parallel_runs(capsys: pytest.CaptureFixture[s
     assert last == {"coverage": expected.as_dict()}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("event", EVENTS)
 def test_event_hits_each_use_unless_a_reason_is_stated(event: str) -> None:
     found = Matrix()
@@ -117,7 +117,7 @@ def test_event_hits_each_use_unless_a_reason_is_stated(event: str) -> None:
     assert [cell for cell in REASONS if found.hits[cell]] == []
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 41))
 def test_seed_passes(seed: int) -> None:
     report = simulate(seed, Plan(crossed=True, coordinators=3 if seed % 10 == 0 else 1))

@@ -45,6 +45,7 @@ def accept_loss(site: Machines) -> None:
     site.run_for(3_000)
 
 
+@pytest.mark.rule(76, cases=["t-False"])
 @pytest.mark.parametrize(("table", "is_recovered"), [("t", False), (STAGED["t"], False), (STAGED["t"], True)])
 def test_damage_before_the_decision_changes_nothing(table: str, is_recovered: bool) -> None:
     site, switch = loaded()

@@ -42,6 +42,7 @@ class Site(GroupCluster):
         return sum(host.lifecycle.gate.elections for host in hosts)
 
 
+@pytest.mark.rule(78, cases=["disagreement", "lowering", "restart"])
 @pytest.mark.parametrize("event", ["nothing", "restart", "damage", "lowering", "disagreement"])
 @pytest.mark.slow
 def test_lease_ends_before_the_next_election(event: str) -> None:

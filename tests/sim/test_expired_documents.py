@@ -10,6 +10,7 @@ from zkv.lab.sim.run import simulate
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.rule(111)
 def test_one_order_of_the_live_documents_explains_all_calls() -> None:
     plan = Plan(crossed=True, include=(EXPIRED_DOCUMENTS, matrix.SPLIT, matrix.LEADER_CHANGE))
     reports = [simulate(seed, plan) for seed in (1, 2, 3)]

@@ -57,6 +57,7 @@ async def check_starts(calm: CalmCluster, delays_ms: range) -> float:
     return max(later[1] - earlier[1] for earlier, later in pairwise(commits.values()))
 
 
+@pytest.mark.rule(32, cases=["few feeds"])
 @pytest.mark.parametrize(
     ("distance_ms", "delays_ms", "longest_s"),
     [(4, range(50, 300, 100), 0.25), (4, range(50, 650, 30), 0.9), (150, range(900, 901), 1.5)],

@@ -127,6 +127,7 @@ def numbers(value: bytes | None) -> tuple[int, int]:
     return int(balance), int(count)
 
 
+@pytest.mark.rule(96, cases=["0"])
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_copies_keep_their_sum_and_watchers_miss_nothing(seed: int) -> None:
     rng = Random(seed)

@@ -59,6 +59,7 @@ def test_start_without_a_fault_repeats_only_its_margin_and_checks_end(calm: Calm
     assert ids_from(calm, ping(calm)) == []
 
 
+@pytest.mark.rule(97, cases=["25"])
 @pytest.mark.parametrize("mark", [OF_GATEWAY, OF_CLUSTER])
 def test_leader_has_missed_a_step_of_the_clocks(calm: CalmCluster, monkeypatch: pytest.MonkeyPatch, mark: int) -> None:
     keep_changes(calm)

@@ -92,6 +92,7 @@ def test_hit_takes_one_round_trip_and_miss_four(cluster: CountedCluster) -> None
     cluster.run(main())
 
 
+@pytest.mark.promise("cached-results", cases=["False"])
 @pytest.mark.parametrize("in_app", [False, True])
 def test_earlier_computations_neither_delay_nor_answer_later_calls(cluster: CountedCluster, *, in_app: bool) -> None:
     async def main() -> None:

@@ -40,6 +40,7 @@ def replicas_of(process: Server) -> dict[ShardId, Replica]:
     return {shard: hosted.replica for shard, hosted in process.host.hosted.items()}
 
 
+@pytest.mark.rule(68, cases=["nodes-False", "nodes-True"])
 @pytest.mark.slow
 @pytest.mark.parametrize("loses_disk", [False, True])
 @pytest.mark.parametrize("role", ["nodes", "coordinators"])

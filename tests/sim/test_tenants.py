@@ -23,6 +23,8 @@ OUTCOMES |= {f"splits {where}" for where in ("between partitions", "between tena
 OUTCOMES |= {f"attempts of {task}" for task in ("book", "mail", "remind", "audit", "tick")}
 
 
+@pytest.mark.rule(115, cases=["merge"])
+@pytest.mark.promise("tenants", cases=["merge"])
 @pytest.mark.parametrize("event", [matrix.MERGE, matrix.DROP, matrix.RESTORE])
 def test_one_order_explains_the_calls_of_all_tenants(event: str) -> None:
     report = simulate(1, Plan(crossed=True, include=(TENANTS, event, matrix.LEADER_CHANGE)))
@@ -30,7 +32,6 @@ def test_one_order_explains_the_calls_of_all_tenants(event: str) -> None:
     assert report.outcomes[f"{TENANTS} done"]
 
 
-@pytest.mark.release
 def test_seeds_reach_each_event_and_outcome() -> None:
     reports = [simulate(seed, Plan(crossed=True, include=(TENANTS,))) for seed in range(1, 61)]
     assert [(report.seed, report.failures) for report in reports if report.failures] == []
@@ -39,7 +40,6 @@ def test_seeds_reach_each_event_and_outcome() -> None:
     assert sorted(one for one in OUTCOMES if not outcomes[f"{TENANTS} {one}"]) == []
 
 
-@pytest.mark.release
 def test_a_seed_repeats_its_run() -> None:
     plan = Plan(crossed=True, include=(TENANTS,))
     assert [simulate(seed, plan).trace for seed in (1, 2, 3)] == [simulate(seed, plan).trace for seed in (1, 2, 3)]

@@ -36,7 +36,7 @@ def test_many_turns_take_a_shortcut_and_equal_to_those_of_the_twin(kinds: tuple[
     assert report.steady_turns > share * report.turns
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("use", matrix.USES)
 def test_shortcut_turns_are_equal_to_those_of_the_twin_under_events(use: str) -> None:
     report = simulate(_SEED, replace(LONE, include=(use, *_EVENTS)))

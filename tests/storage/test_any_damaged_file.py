@@ -169,6 +169,7 @@ def test_block_with_records_is_corrected(tmp_path: Path) -> None:
     assert count_lost(tmp_path, model) == 0
 
 
+@pytest.mark.rule(77, cases=["ingested-0"])
 @pytest.mark.slow
 @pytest.mark.parametrize("prefix", [b"r", b"r" + b"long/" * 200, b"r" + b"\xff" * 99, b"r" + bytes(99)], ids=range(4))
 @pytest.mark.parametrize("position", range(3), ids=["old", "ingested", "recent"])

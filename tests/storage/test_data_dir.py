@@ -17,6 +17,8 @@ from zkv.storage.errors import CorruptionError, DiskFull
 from zkv.storage.log import Log
 from zkv.storage.open_engine import open_engine
 
+pytestmark = pytest.mark.promise("known-formats")
+
 
 def open_dir(path: Path, *, name: str = "node1", role: str = "node") -> DataDir:
     return DataDir.open(path, name=name, role=role)

@@ -217,6 +217,7 @@ def test_write_on_full_disk_changes_nothing_and_can_be_retried(call: str, step: 
     assert read_log(tmp_path)[ONE].last_index == 2
 
 
+@pytest.mark.rule(3)
 @pytest.mark.parametrize("call", ["write", "checkpoint"])
 def test_failed_flush_is_final(call: str, tmp_path: Path) -> None:
     disk = FailingDisk()

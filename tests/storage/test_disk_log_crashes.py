@@ -114,6 +114,7 @@ def test_power_cut_leaves_the_state_before_or_after_a_call(
     assert cut_at >= 5
 
 
+@pytest.mark.rule(4)
 @pytest.mark.parametrize("how", SURVIVING_BYTES)
 def test_open_flushes_records_before_it_returns_them(how: str, tmp_path: Path) -> None:
     """A process was killed between the write and the flush of batch 6. Only the page cache is sure to contain it."""

@@ -14,6 +14,8 @@ from zkv.storage.errors import CorruptionError
 from zkv.storage.log import Log
 from zkv.storage.segment_format import END_MARK_BYTES, HEADER_BYTES, RECORD_BYTES
 
+pytestmark = pytest.mark.rule(4)
+
 
 def record_ends(directory: Path, count: int) -> list[int]:
     """The end offsets of the first record and of `count` batches written after it."""

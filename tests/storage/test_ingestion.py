@@ -63,6 +63,7 @@ def run_seed(seed: int) -> int:
     return engine.ingestions
 
 
+@pytest.mark.rule(3, cases=["20"])
 @pytest.mark.parametrize("seeds", [20, pytest.param(1_000, marks=pytest.mark.slow)])
 def test_power_cut_leaves_whole_batches_in_order_beside_full_disks(seeds: int) -> None:
     assert sum(map(run_seed, range(seeds))) > seeds

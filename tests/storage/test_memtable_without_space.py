@@ -10,6 +10,8 @@ from zkv.storage.errors import CorruptionError, EngineWaits
 from zkv.storage.memory import MemoryEngine
 from zkv.storage.memtable import InlineExecutor, Memtable
 
+pytestmark = pytest.mark.rule(6)
+
 LAST = b"\xff" * 8
 ROWS: WriteBatch = {b"row%d" % number: b"value" for number in range(10)}
 

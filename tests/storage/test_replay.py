@@ -32,6 +32,7 @@ def ids(state: RecoveredReplica) -> list[tuple[int, int]]:
     return [(stored.index, stored.term) for stored in state.entries]
 
 
+@pytest.mark.rule(2)
 def test_entry_cancels_the_suffix_from_its_index_on() -> None:
     state = replay_items(
         LogItem(ONE, entries=entries(1, 4, term=1)),

@@ -145,6 +145,7 @@ def test_lack_of_room_in_the_engine_is_temporary(number: int, kind: type[Storage
     assert type(storage_error(Exception(text))) is kind
 
 
+@pytest.mark.rule(6)
 def test_engine_does_not_go_on_after_a_failed_sync() -> None:
     text = f"IO error: {os.strerror(errno.ENOSPC)}: While fdatasync: /rows/000012.sst"
     assert type(storage_error(Exception(text))) is DiskFull

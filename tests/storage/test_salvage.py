@@ -48,6 +48,7 @@ def check_readable(path: Path, rows: dict[bytes, bytes]) -> list[tuple[bytes, by
     return lost
 
 
+@pytest.mark.rule(77)
 def test_each_damaged_block_loses_only_its_own_range(tmp_path: Path, kind: Kind) -> None:
     rows = fill(tmp_path, kind)
     flip_value(tmp_path, rows[b"r0050"])

@@ -29,6 +29,7 @@ def test_reserve_is_a_small_share_of_the_disk(disk: int, share: float) -> None:
     assert limits.DISK_RESERVE_BYTES < reserve.own_bytes < reserve.total_bytes < share * disk
 
 
+@pytest.mark.rule(6)
 def test_disk_is_full_if_the_next_compaction_would_not_fit() -> None:
     assert pressure(GIB, free=400 * MIB) is Pressure.NONE
     assert pressure(GIB, free=400 * MIB, compaction=200 * MIB) is Pressure.LOW

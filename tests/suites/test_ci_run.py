@@ -9,7 +9,7 @@ import yaml
 
 from tests.suites.selection import ROOT
 
-PROMISES = "bin/test --promises"
+GATE = "bin/test --gate"
 
 
 @pytest.fixture
@@ -36,10 +36,10 @@ def test_jobs_of_the_workflow_together_run_each_step_once(project: Path) -> None
     status, steps = run(project)
     assert status == 0
     calls = [call for part in job["strategy"]["matrix"]["part"] for call in run(project, part)[1]]
-    count = sum(call.startswith(PROMISES) for call in calls)
+    count = sum(call.startswith(GATE) for call in calls)
     assert count > 1
-    steps.remove(PROMISES)
-    assert sorted(calls) == sorted(steps + [f"{PROMISES} --part {number + 1}/{count}" for number in range(count)])
+    steps.remove(GATE)
+    assert sorted(calls) == sorted(steps + [f"{GATE} --part {number + 1}/{count}" for number in range(count)])
 
 
 def test_failed_step_fails_its_part_and_the_whole_run_but_stops_no_other_step(project: Path) -> None:
@@ -48,9 +48,9 @@ def test_failed_step_fails_its_part_and_the_whole_run_but_stops_no_other_step(pr
         script.write("exit 1\n")
     assert run(project) == (1, steps)
     assert run(project, "check") == (1, ["bin/check"])
-    assert run(project, "quick") == (0, ["bin/test"])
+    assert run(project, "tests") == (0, [GATE])
 
 
-@pytest.mark.parametrize("part", ["promise", "promises 2", "quick chaos"])
+@pytest.mark.parametrize("part", ["test", "tests 2", "tests chaos"])
 def test_unknown_part_is_refused(project: Path, part: str) -> None:
     assert run(project, part) == (2, [])

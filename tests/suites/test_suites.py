@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.suites import durations, selection
+from tests.suites import durations, selection, turns
 
 MARKED_TESTS = """
 import pytest
@@ -21,6 +21,16 @@ def test_slow(): pass
 def test_smoke(): pass
 @pytest.mark.release
 def test_release(): pass
+@pytest.mark.release
+@pytest.mark.rule(1, cases=["b"])
+@pytest.mark.parametrize("case", "ab")
+def test_witness(case): pass
+"""
+MANY_VARIANTS = """
+@pytest.mark.parametrize("seed", range(200))
+@pytest.mark.slow
+def test_seed(seed): pass
+del test_slow
 """
 SKIPPED_TESTS = """
 import pytest
@@ -42,11 +52,8 @@ def test_turn(turn): run(*("[]" if turn % 4 == 0 else "()"))
 
 @pytest.fixture
 def project(tmp_path: Path) -> Path:
-    for folder in ("docs/internals", "tests"):
-        (tmp_path / folder).mkdir(parents=True)
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n slow\n cluster\n smoke\n release\n timing\n")
-    (tmp_path / "README.md").touch()
-    (tmp_path / "docs/internals/invariants.md").write_text("| A promise. | `tests/test_cited.py` |")
+    (tmp_path / "tests/suites").mkdir(parents=True)
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n slow\n cluster\n smoke\n release\n timing\n rule\n")
     return tmp_path
 
 
@@ -59,20 +66,48 @@ def run_pytest(project: Path, *arguments: str) -> subprocess.CompletedProcess[st
 def passed(project: Path, *arguments: str) -> set[str]:
     """Run pytest, and return "FILE TEST" for each test that has passed."""
     found = re.findall(
-        r"^PASSED tests/test_(\w+)\.py::test_(\w+)", run_pytest(project, *arguments).stdout, re.MULTILINE
+        r"^PASSED tests/test_(\w+)\.py::test_(\S+)", run_pytest(project, *arguments).stdout, re.MULTILINE
     )
     return {f"{file} {test}" for file, test in found}
 
 
 @pytest.mark.slow
 def test_each_suite_has_its_tests_and_the_parts_together_have_each_test_once(project: Path) -> None:
-    for name in ("cited", "other"):
+    for name in ("one", "two"):
         (project / f"tests/test_{name}.py").write_text(MARKED_TESTS)
-    assert passed(project, "--suite=quick") == {"cited plain", "cited smoke", "other plain", "other smoke"}
-    assert passed(project, "--suite=promises") == {"cited slow", "cited release"}
+    durations.save(project, {"tests/test_two.py": {"test_plain": 1, "test_smoke": 1}})
+    assert passed(project, "--suite=quick") == {"one plain", "one smoke", "two smoke"}
+    in_gate = {f"{file} {test}" for file in ("one", "two") for test in ("plain", "smoke", "slow", "witness[b]")}
+    assert passed(project, "--suite=gate") == in_gate
     first, second = (passed(project, "--suite=full", f"--part={number}/2") for number in (1, 2))
-    assert (len(first), len(second), len(first | second)) == (4, 4, 8)
+    assert (len(first), len(second), len(first | second)) == (6, 6, 12)
     assert "is no part" in run_pytest(project, "--part=3/2").stderr
+
+
+@pytest.mark.slow
+def test_gate_runs_a_slice_of_many_variants_and_records_only_what_always_runs(project: Path) -> None:
+    (project / "tests/test_one.py").write_text(MARKED_TESTS + MANY_VARIANTS)
+    durations.save(project, {"tests/test_one.py": {"variants": 3_000, "test_renamed": 9}})
+    seeds = [test for test in passed(project, "--suite=gate") if "seed" in test]
+    assert len(seeds) == 2 * turns.DRAWN_BUDGET_S // 30
+    assert passed(project, "--suite=gate", "--record-durations") == {"one plain", "one smoke", "one witness[b]"}
+    recorded = durations.load(project)["tests/test_one.py"]
+    assert (recorded.keys(), recorded["variants"]) == ({"quick", "test_witness[b]", "variants"}, 3_000)
+
+
+@pytest.mark.slow
+def test_witness_cannot_vanish_by_a_renamed_case_or_a_missing_program(project: Path) -> None:
+    (project / "tests/test_one.py").write_text(MARKED_TESTS.replace('"ab"', '"ac"'))
+    assert "cases that do not exist: ['test_witness[b]']" in run_pytest(project, "--suite=gate").stdout
+    (project / "tests/test_one.py").write_text(MARKED_TESTS.replace("(case): pass", "(case): pytest.skip('no helm')"))
+    assert "no helm\nThis suite must not skip the test" in run_pytest(project, "--suite=gate").stdout
+
+
+@pytest.mark.slow
+def test_failure_is_named_before_the_next_test_runs(project: Path) -> None:
+    (project / "tests/test_one.py").write_text("import os\ndef test_bad(): assert 0\ndef test_end(): os._exit(9)\n")
+    ended = run_pytest(project)
+    assert (ended.returncode, ended.stdout.splitlines()[-1]) == (9, "failed: tests/test_one.py::test_bad")
 
 
 @pytest.mark.slow
@@ -82,7 +117,7 @@ def test_missing_program_fails_only_the_full_suite(project: Path) -> None:
     ended = run_pytest(project, "--suite=full")
     assert ended.returncode == 1
     assert "1 failed, 1 skipped, 1 error" in ended.stdout
-    assert "needs helm\nThe full suite needs every program" in ended.stdout
+    assert "needs helm\nThis suite must not skip the test" in ended.stdout
     assert "could not import 'absent_package'" in ended.stdout
     assert re.search(r"^SKIPPED .*needs root$", ended.stdout, re.MULTILINE)
 
@@ -98,58 +133,23 @@ def test_timing_test_runs_alone(project: Path) -> None:
     assert all(part.count("(") == part.count(")") for part in between_timing_tests), log
 
 
-def test_quick_suite_imports_no_file_whose_marker_excludes_all_its_tests(project: Path) -> None:
-    texts = {
-        "plain": "",
-        "mixed": "@pytest.mark.release\ndef test_long(): pass",
-        "cluster": "pytestmark = pytest.mark.cluster",
-        "smoke": "pytestmark = pytest.mark.cluster\n@pytest.mark.smoke\ndef test_write(): pass",
-    }
-    for name, text in texts.items():
-        (project / f"tests/test_{name}.py").write_text(text)
-    expected = ["tests/test_mixed.py", "tests/test_plain.py", "tests/test_smoke.py"]
-    assert selection.files_of_quick_tests(project) == expected
+@pytest.mark.parametrize(
+    ("text", "has_plain", "has_variant"),
+    [
+        ("", True, False),
+        ("@pytest.mark.release\ndef test_long(): pass", True, False),
+        ("pytestmark = pytest.mark.cluster", False, True),
+        ("pytestmark = [\n    pytest.mark.cluster,\n    pytest.mark.release,\n]", False, False),
+        ("pytestmark = pytest.mark.cluster\n@pytest.mark.smoke\ndef test_write(): pass", True, True),
+    ],
+)
+def test_text_of_a_file_tells_which_suites_need_it(text: str, has_plain: bool, has_variant: bool) -> None:
+    assert (selection.can_have_plain_test(text), selection.can_have_variant(text)) == (has_plain, has_variant)
 
 
 def test_parts_have_about_equal_durations() -> None:
     seconds = {"a": 9, "b": 5, "c": 4, "d": 1, "e": 1}
     assert selection.divided(seconds, 2) == [["a", "d"], ["b", "c", "e"]]
-
-
-def test_each_cited_test_exists() -> None:
-    cited = selection.cited_paths()
-    assert "tests/cluster/test_coordinators.py" in cited
-    assert [path for path in cited if not (selection.ROOT / path).exists()] == []
-
-
-def test_promises_include_upgrades_released_data_and_scenarios() -> None:
-    files = selection.files_of_promises()
-    assert {"tests/cluster/test_upgrade.py", "tests/scenarios/test_scenarios.py"} <= files
-    assert any(file.startswith("tests/released/") for file in files)
-
-
-def test_new_file_on_damage_backups_or_upgrades_is_a_promise_without_a_citation(project: Path) -> None:
-    names = ("damaged_x", "x_during_upgrade", "x_of_last_release", "x_backups", "x_restores", "x_recovery")
-    texts = {f"tests/test_{name}.py": "" for name in names}
-    texts["tests/backup/test_x.py"] = texts["tests/released/test_x.py"] = ""
-    texts["tests/test_x.py"] = "from tests.cluster.released_cluster import LAST_RELEASE"
-    for file, text in (texts | {"tests/test_shortcut_turns.py": ""}).items():
-        (project / file).parent.mkdir(exist_ok=True)
-        (project / file).write_text(text)
-    assert selection.files_of_promises(project) == set(texts)
-
-
-def test_only_the_test_under_systemd_leaves_damage_backups_or_upgrades_to_the_full_suite() -> None:
-    left_out = {test.partition("::")[0] for test in selection.ONLY_IN_FULL_SUITE}
-    assert left_out & selection.files_on_damage_backups_and_upgrades() == {"tests/deploy/test_routine_and_loss.py"}
-
-
-def test_each_test_that_is_left_to_the_full_suite_exists_in_a_file_of_promises() -> None:
-    files = selection.files_of_promises()
-    for test in selection.ONLY_IN_FULL_SUITE:
-        file, _, function = test.partition("[")[0].partition("::")
-        assert file in files
-        assert f"def {function}(" in (selection.ROOT / file).read_text()
 
 
 def test_nightly_workflow_runs_each_part() -> None:
@@ -159,7 +159,7 @@ def test_nightly_workflow_runs_each_part() -> None:
 
 
 def test_recorded_durations_divide_the_full_suite_evenly() -> None:
-    seconds = durations.seconds_of(selection.all_files())
+    seconds = durations.seconds_of(durations.load(selection.ROOT), selection.all_files())
     totals = [sum(seconds[file] for file in part) for part in selection.divided(seconds, 4)]
     assert max(totals) < 1.1 * min(totals), "one file takes longer than a part should: split it"
 

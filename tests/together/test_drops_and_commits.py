@@ -85,7 +85,6 @@ def test_a_drop_waits_in_the_background_for_a_participant_that_is_down(cluster: 
 
 
 @pytest.mark.interpreted
-@pytest.mark.release
 def test_an_operator_ends_the_wait_and_is_told_what_is_given_up(cluster: Cluster, client: zkv.Client) -> None:
     node = move_while_final_fails(cluster, client)
     with pytest.raises(zkv.Timeout):

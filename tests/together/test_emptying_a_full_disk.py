@@ -12,7 +12,7 @@ from tests.small_disk import SmallDisk
 from zkv import limits
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 
 
 def test_jobs_keys_and_documents_can_be_deleted(small_disk: SmallDisk) -> None:

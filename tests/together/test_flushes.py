@@ -19,7 +19,7 @@ from zkv.gateway.redis.server.service import RedisService
 from zkv.gateway.service import Listener
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 
 WAIT_S = 60
 MANY_KEYS = [word for number in range(limits.FLUSH_ROWS_MAX + 1) for word in (f"key{number}", "v")]

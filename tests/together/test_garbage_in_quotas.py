@@ -20,7 +20,7 @@ def cluster() -> Iterator[Cluster]:
 
 @pytest.mark.parametrize(
     ("database", "names"),
-    [(1, ("building", "ranking")), pytest.param(2, ("ranking", "building"), marks=pytest.mark.release)],
+    [(1, ("building", "ranking")), pytest.param(2, ("ranking", "building"), marks=pytest.mark.slow)],
 )
 def test_a_database_has_room_after_the_eviction_of_a_renamed_key(
     cluster: Cluster, database: int, names: tuple[str, str]

@@ -11,7 +11,7 @@ from tests.cluster.backup_follower import Follower
 from tests.cluster.waits import wait_until
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 
 TTL_S = 12
 

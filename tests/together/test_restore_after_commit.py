@@ -10,7 +10,7 @@ from tests.together.commit_faults import killed_before_the_commit
 from zkv.cli.main import run
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 
 
 def move(txn: zkv.Transaction) -> None:

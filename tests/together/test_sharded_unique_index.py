@@ -14,7 +14,7 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 
 USERS = Namespace("shop", "users")
 BARBARA = {"_id": "barbara"}  # in the last of the 16 buckets

@@ -136,6 +136,7 @@ def _requests(**fields: object) -> bytes:
     return codec.encode(RequestFrame(7, 2, (group,)))
 
 
+@pytest.mark.rule(16)
 @pytest.mark.parametrize(
     "frame",
     [

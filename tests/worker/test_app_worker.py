@@ -73,6 +73,7 @@ def test_no_job_ends_or_silences_the_worker(start: Start) -> None:
     assert r"ValueError: title \x1b" in log
 
 
+@pytest.mark.rule(52, cases=["ChildProcessError"])
 @pytest.mark.parametrize("error", ["ChildProcessError", pytest.param("TimeoutError", marks=pytest.mark.release)])
 def test_end_of_a_process_is_charged_only_to_its_cause(start: Start, error: str) -> None:
     healthy = [shop.act_async.enqueue("wait") for _ in range(2)]

@@ -61,6 +61,7 @@ def raising(error):
     return fail
 
 
+@pytest.mark.rule(52)
 def test_job_that_has_not_run_to_its_end_is_not_acknowledged(app: zkv.App) -> None:
     other = app.task(coroutine)
 
@@ -157,6 +158,7 @@ def test_functions_and_coroutines_commit_in_both_kinds_of_app(zkv_client: zkv.Cl
     asyncio.run(main())
 
 
+@pytest.mark.rule(52)
 def test_writes_of_a_task_commit_only_with_its_acknowledgement(app: zkv.App) -> None:
     @app.task(max_attempts=1)
     async def book(txn: zkv.AsyncTransaction, action: str) -> int:

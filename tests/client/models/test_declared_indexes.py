@@ -63,6 +63,7 @@ def test_concurrent_first_writes_log_no_warning(is_same_client: bool, caplog: py
     assert not caplog.records
 
 
+@pytest.mark.rule(43)
 def test_a_paused_process_does_not_undo_a_migration() -> None:
     specs = [{"key": {"email": 1}}]
     for shop, paused in at_each_step(Shop, lambda shop: shop.new_client().declared_indexes(USERS, specs).build()):

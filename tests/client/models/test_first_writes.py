@@ -17,6 +17,8 @@ from zkv import Index
 from zkv.documents.errors import Code
 from zkv.documents.store.index_builds.declarations import records_of
 
+pytestmark = pytest.mark.rule(102)
+
 
 @dataclass
 class User:

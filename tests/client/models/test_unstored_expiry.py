@@ -14,6 +14,8 @@ from tests.documents.store.placed_shop import layout
 from tests.documents.store.shop import Shop
 from zkv.documents.store.operations import ttl_indexes
 
+pytestmark = pytest.mark.rule(111)
+
 OLD, NEW = datetime(1971, 1, 1, tzinfo=UTC), datetime(2100, 1, 1, tzinfo=UTC)
 
 

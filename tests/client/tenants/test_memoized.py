@@ -199,6 +199,7 @@ def test_an_invalidation_reaches_the_new_tenant_of_a_name(app, zkv_client, in_tr
         assert other() != before
 
 
+@pytest.mark.rule(109)
 @cluster
 def test_a_late_computation_stores_nothing(app):
     @app.memoize(ttl_s=600, name="slow", per_tenant=True)

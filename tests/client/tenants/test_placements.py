@@ -103,6 +103,7 @@ def test_a_read_binds_no_name_and_learns_of_a_later_creation(app, program, per_t
             tickets.count_documents({})
 
 
+@pytest.mark.rule(110)
 def test_a_tenant_that_gets_the_name_just_before_a_shared_creation_wins(app, program, monkeypatch):
     script, before_creation = program(), placements.Placements.before_creation
 

@@ -177,7 +177,6 @@ def test_cancellations_lose_no_change(app, per_tenant):
     assert asyncio.run(asyncio.wait_for(main(), PATIENT_S)) == [Cat(number) for number in range(8)]
 
 
-@pytest.mark.release
 def test_a_thousand_idle_watchers_cost_little(app):
     """Run it with `-s` to see the share of a core that the client takes, over one round of its polls."""
 

@@ -1,5 +1,7 @@
 """The requests of a memoized call that has found no result. The replies are made by the tests."""
 
+import pytest
+
 from tests.core.client.lease_steps import GONE, Clock, by_lists, finish, operations
 from zkv.core.apps.memoize.entry import Hit, MemoEntry, MemoPolicy
 from zkv.core.client.operations import VersionedValue
@@ -7,6 +9,8 @@ from zkv.core.client.request import ReplyInfo
 from zkv.core.client.tables import TableCodec
 from zkv.core.shard.atomic_batch import CheckVersion, ExtendTtl, PutWithTtl
 from zkv.errors import QuotaExceeded
+
+pytestmark = pytest.mark.promise("cached-results")
 
 LABEL = b"~" + b"0" * 24
 

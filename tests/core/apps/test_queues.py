@@ -122,6 +122,7 @@ def test_fast_clock_of_a_worker_ends_no_delay_or_lease(site: Site) -> None:
     assert site.do(hasty.counts()) == QueueCounts(ready=0, delayed=1, claimed=1, dead=0)
 
 
+@pytest.mark.rule(52)
 def test_stale_holder_can_do_nothing(site: Site) -> None:
     stale = site.held(site.queue(lease_ms=100))
     holder = site.do(site.queue().claim(5))

@@ -17,6 +17,8 @@ from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.ids import NodeId
 
+pytestmark = pytest.mark.rule(39)
+
 OTHER_CLUSTER = 99
 NODES = ("n1:1", "n2:1", "n3:1")
 

@@ -10,6 +10,8 @@ from zkv.core.client.transactions.parts import Commit, find_parts
 from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.commands import Put
 
+pytestmark = pytest.mark.rule(38)
+
 
 @pytest.mark.interpreted
 def test_part_is_not_sent_to_a_later_table_of_the_name() -> None:

@@ -63,6 +63,7 @@ def test_expired_rows_and_pieces_are_hidden(site: Backup, monkeypatch: pytest.Mo
     assert (found.pop(b"b").size, found) == (950, {b"a": b"v", b"c": b"v"})
 
 
+@pytest.mark.rule(35)
 def test_prefix_pins_other_shards_only_for_a_commit_record(site: Backup, monkeypatch: pytest.MonkeyPatch) -> None:
     site.do(*[put(key) for key in ("a2", "a3", "t2", "t3")])
     assert list(values(site, site.ask(SnapshotRequest([TABLE], prefix=b"t")))) == [b"t2", b"t3"]

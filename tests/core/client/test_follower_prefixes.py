@@ -3,10 +3,14 @@
 from collections.abc import Iterator
 from typing import Any
 
+import pytest
+
 from zkv.core.client.changefeeds.changefeed import ChangePage
 from zkv.core.client.changefeeds.follower import Follower
 from zkv.core.client.steps import Steps
 from zkv.core.shardmap.messages import Partitioner
+
+pytestmark = pytest.mark.rule(112)
 
 
 def answered(steps: Steps[Any], rounds: Iterator[list[tuple[bytes, int]]], resolved: Iterator[int]) -> Any:

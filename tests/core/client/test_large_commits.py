@@ -93,6 +93,7 @@ def test_reads_see_all_parts_or_none(site: Site) -> None:
     assert site.ask(ops.get(b"b059", table=TABLE)) == b"v"
 
 
+@pytest.mark.rule(30)
 def test_commit_record_outlives_all_parts(site: Site) -> None:
     site.begin()
     site.until_amid("applying")
@@ -136,6 +137,7 @@ def changed_keys(site: Site, feed: Changefeed) -> list[bytes]:
     return [key for key in keys[: keys.index(b"a-end")] if key < b"r"]
 
 
+@pytest.mark.rule(54)
 def test_changefeed_has_the_parts_of_a_shard_in_order_or_none_of_them(site: Site) -> None:
     early, late = (Changefeed(TABLE, prefix=None, keep_s=60, after=None) for _ in range(2))
     site.ask(early.start_request())

@@ -113,6 +113,7 @@ def test_puts_in_progress_count_for_the_limit() -> None:
         next(put(keys, "one more"))
 
 
+@pytest.mark.rule(34)
 def test_puts_around_each_renewal_do_not_shorten_the_lease() -> None:
     clock = Clock()
     keys = lease_with(clock, "a", ttl_s=6)

@@ -9,6 +9,8 @@ from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.scan import Scan
 
+pytestmark = pytest.mark.promise("limits")
+
 KEY, VALUE = b"k" * limits.KEY_BYTES_MAX, b"v" * limits.VALUE_BYTES_MAX
 
 TOO_LARGE: dict[str, Callable[[], object]] = {

@@ -29,6 +29,8 @@ from zkv.core.shard.large_values.read_groups import ReadHeaders, ReadHeadersWith
 from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.ids import NodeId
 
+pytestmark = pytest.mark.rule(61)
+
 G = TypeVar("G")
 LEASE, LEASE_MS, USABLE_MS = 7, 500, 400
 ROW = pack_row(3, b"value")

@@ -18,6 +18,7 @@ def replies_of(*found: Reply) -> Replies:
     return replies
 
 
+@pytest.mark.rule(88)
 @pytest.mark.parametrize(
     ("reply", "is_shown"),
     [
@@ -47,6 +48,7 @@ def test_moment_past_replies_has_the_highest_version_of_each_shard() -> None:
     assert not moment.is_shown_by(replies_of(([6], ReadStamp(2, 30, 0))))
 
 
+@pytest.mark.rule(88)
 @pytest.mark.parametrize("seed", range(3))
 def test_accepted_replies_match_one_state_of_the_shard(seed: int) -> None:
     rng, states, deleted_at, accepted = Random(seed), [[0] * 4], [0] * 4, 0

@@ -18,6 +18,8 @@ from zkv.core.shard.atomic_batch import Append
 from zkv.core.shard.commands import Put
 from zkv.errors import Conflict
 
+pytestmark = pytest.mark.rule(74)
+
 TABLE = "shop"
 SOON_MS = limits.RESERVATION_MS // 4
 Function = Callable[[TransactionBuffer], Steps[Any]]

@@ -22,6 +22,8 @@ from zkv.core.shard.large_values.messages import LargeValue, encode
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import ConditionFailed, Conflict, Timeout, Unavailable
 
+pytestmark = pytest.mark.rule(12)
+
 
 class Cluster(FakeCluster):
     """`path` has a connection of its own."""

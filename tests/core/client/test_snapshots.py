@@ -27,6 +27,8 @@ from zkv.core.shard.transactions.records import TransactionId
 from zkv.errors import AccessDeniedError, NoSuchTable, SnapshotGone, Timeout, Unavailable
 from zkv.ids import NodeId, TableId
 
+pytestmark = pytest.mark.rule(35)
+
 
 class SnapshotCluster(FakeCluster):
     """`answers` can replace the reply to a group."""

@@ -58,6 +58,7 @@ def decline_appends(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("zkv.core.node.request_service.with_keys", lambda group, *_: declined(group))
 
 
+@pytest.mark.rule(52)
 @pytest.mark.parametrize("declines", [False, pytest.param(True, marks=pytest.mark.interpreted)])
 @pytest.mark.parametrize("table", ["jobs", "scattered"])
 def test_jobs_keep_their_order(
@@ -89,6 +90,7 @@ def test_large_transaction_keeps_the_order(site: Site, queue: WorkQueue[Any], va
     assert ready_ids(site, queue) == ids
 
 
+@pytest.mark.rule(52)
 def test_transaction_in_parts_commits_at_a_leader_that_declines(
     site: Site, queue: WorkQueue[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -148,6 +150,7 @@ def test_leader_declines_a_key_that_it_cannot_store(partitioner: Partitioner, le
     assert isinstance(results(trio.answer(trio.leader(), append(1, bytes(length)))[0])[0], Failed)
 
 
+@pytest.mark.rule(52)
 def test_leader_declines_until_it_has_applied_the_earlier_entries() -> None:
     trio = Trio()
     trio.crash(trio.leader())

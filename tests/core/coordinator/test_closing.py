@@ -49,6 +49,7 @@ def deletions(cluster: FakeCluster) -> set[type]:
     return {type(order) for name in cluster.nodes for order in cluster.orders_to(name, m.DropShard)}
 
 
+@pytest.mark.rule(38)
 def test_the_drop_waits_for_a_commit_record_however_long_and_names_it() -> None:
     cluster = with_tables()
     group, final = commit(cluster), cluster.shards_of("final")[0]

@@ -54,6 +54,7 @@ def test_shard_without_majority_does_not_block_balancing() -> None:
     assert replica_count(cluster, "n6")
 
 
+@pytest.mark.rule(24)
 def test_shard_in_creation_is_kept_while_its_nodes_do_not_answer() -> None:
     """Two replicas serve before the third exists, so they can have acknowledged writes."""
     cluster = FakeCluster("n1", "n2", "n3", "n4", "n5")

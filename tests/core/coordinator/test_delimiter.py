@@ -61,6 +61,7 @@ def split_reply(cluster: FakeCluster, at: bytes) -> m.AdminError:
     return reply
 
 
+@pytest.mark.promise("balance")
 def test_automatic_splits_never_fall_inside_group() -> None:
     cluster, rng = with_shop(), random.Random(1)
     keys = sorted(b"user%d/%04d" % (rng.randrange(6), rng.randrange(10_000)) for _ in range(1_000))

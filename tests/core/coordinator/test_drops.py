@@ -18,6 +18,8 @@ from zkv.core.shard.descriptor import ShardState
 from zkv.core.shard.recovery import COUNTER_STEP
 from zkv.ids import NodeId, TableId
 
+pytestmark = [pytest.mark.rule(37, 38), pytest.mark.promise("versions")]
+
 NUMBERS = itertools.count(100)
 
 

@@ -59,6 +59,7 @@ class Machines(FakeCluster):
         return home
 
 
+@pytest.mark.rule(59)
 @pytest.mark.parametrize(
     "report",
     [BUSY, replace(BUSY, free=0.9, used=0.15, waiting=0.0, requests=300), replace(BUSY, cores=64.0, free=0.0)],
@@ -93,6 +94,7 @@ def test_leaders_stay_spread(report: CpuReport, *, is_separate: bool) -> None:
     assert (len(cluster.leaders()), cluster.transfers()) == (3, before)
 
 
+@pytest.mark.rule(59)
 def test_one_burst_gathers_nothing_and_several_add_up() -> None:
     cluster, spread = Machines(), []
     for _ in range(6):
@@ -153,6 +155,7 @@ def test_home_shares_its_leaders_with_another_machine(requests: int) -> None:
     assert cluster.transfers() == before
 
 
+@pytest.mark.rule(59)
 def test_no_leader_returns_to_a_home_that_stops() -> None:
     cluster = Machines()
     home = cluster.gather()

@@ -98,6 +98,7 @@ def test_merge_at_border_from_creation_is_refused() -> None:
     assert answer.what.endswith("a hash table keeps the borders that it was created with")
 
 
+@pytest.mark.rule(55)
 def test_large_shards_split_between_slots_and_merge_when_empty() -> None:
     cluster = HashCluster(shards=2)
     cluster.ask(SetSettings(3, {"cold_ms": CHECK_MS}))
@@ -125,6 +126,7 @@ def test_even_load_splits_no_table_with_two_shards_for_each_node() -> None:
     assert len(cluster.starts) == 6
 
 
+@pytest.mark.rule(55)
 @pytest.mark.slow
 def test_joining_nodes_get_shards_and_leaders_that_no_merge_takes_back() -> None:
     cluster = HashCluster(shards=0)

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from types import FrameType
 from typing import TYPE_CHECKING
 
+import pytest
 from msgspec import structs
 
 from zkv import limits
@@ -25,6 +26,8 @@ from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import MapDelta, NodeInfo, Partitioner, TableInfo
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
+
+pytestmark = pytest.mark.rule(57)
 
 if TYPE_CHECKING:
     from _typeshed import TraceFunction

@@ -1,5 +1,6 @@
 """Merges in the coordinator: plans, commands and the map."""
 
+import pytest
 from msgspec import structs
 
 from tests.core.coordinator.fake_cluster import FakeCluster, status_of
@@ -36,6 +37,7 @@ def drop_merges(cluster: FakeCluster) -> list[m.MergeShard]:
     return lost
 
 
+@pytest.mark.rule(24)
 def test_merged_shard_and_removed_source_share_one_map_version() -> None:
     cluster = with_two_shards()
     left, right = cluster.shards_of("ordered")

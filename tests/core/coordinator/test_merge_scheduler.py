@@ -52,6 +52,7 @@ class IdleCluster(FakeCluster):
             self.turn()
 
 
+@pytest.mark.promise("balance")
 def test_idle_neighbours_merge_except_at_requested_splits() -> None:
     cluster = IdleCluster()
     assert cluster.starts == [b"", b"g", b"m", b"t"]

@@ -21,6 +21,8 @@ from zkv.core.protocol.required_rights import tables_of
 from zkv.core.shardmap.creation_options import with_options
 from zkv.wire import codec
 
+pytestmark = pytest.mark.rule(53)
+
 NONCE = with_options(9 << 20, replicas_grow=False, delimiter=b":")
 
 

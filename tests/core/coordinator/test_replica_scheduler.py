@@ -77,6 +77,7 @@ def members(cluster: FakeCluster) -> list[tuple[str, int]]:
 # Joins ----------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rule(11, 22)
 def test_new_node_gets_its_share_and_others_get_nothing() -> None:
     cluster = serving_cluster("n1", "n2", "n3")
     before = {info.shard: {voter.node for voter in info.membership.voters} for info in cluster.map.shards}

@@ -43,6 +43,7 @@ def cancel_with_lost_commands(cluster: FakeCluster) -> tuple[m.SplitShard, Split
     return orders[0], plan
 
 
+@pytest.mark.rule(24)
 def test_both_halves_appear_in_one_map_version() -> None:
     cluster = with_range_table()
     before = cluster.shards_of("ordered")[0]
@@ -327,6 +328,7 @@ def test_cancelled_split_ignores_late_command() -> None:
     assert cluster.shards_of("ordered")[0].membership.version == plan.split.member_version + 1
 
 
+@pytest.mark.rule(24)
 def test_split_cancelled_too_late_completes() -> None:
     """The shard is split, its leader fails before it reports that, and the plan is cancelled meanwhile."""
     cluster = with_range_table()

@@ -92,6 +92,7 @@ def test_hot_spot_is_split_until_load_is_distributed() -> None:
     assert "requests a second, too much of the load of one node" in plans[0].why
 
 
+@pytest.mark.promise("balance")
 def test_short_burst_causes_no_split() -> None:
     cluster = LoadedCluster(hot_spot())
     quiet = KeyLoad([0.1] * KEYS)

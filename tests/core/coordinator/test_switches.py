@@ -18,6 +18,8 @@ from zkv.core.shard.transactions.records import Participant
 from zkv.core.staged_names import Staged
 from zkv.ids import TableId
 
+pytestmark = pytest.mark.rule(76)
+
 NUMBERS = itertools.count(100)
 NAMES = ("orders", "redis-1")
 LEASE_MS = 3_000

@@ -9,6 +9,8 @@ from zkv.core.commit_times import time_at, wall_ms_at
 from zkv.core.coordinator.nodes.time_of_day import TimeOfDay
 from zkv.core.shardmap.messages import NodeInfo
 
+pytestmark = pytest.mark.rule(98)
+
 TRUE_S = 1_000_000
 
 

@@ -30,6 +30,8 @@ from zkv.core.protocol.features import RETIRED_PASSWORDS
 from zkv.errors import InvalidRequest
 from zkv.gateway.access import logins as gateway
 
+pytestmark = pytest.mark.rule(46)
+
 __all__ = ["cluster"]
 
 OLD, NEW, THIRD = (make_verifier(password, b"salt", 4_096) for password in ("old", "new", "third"))

@@ -14,6 +14,7 @@ def replicas_on(cluster: FakeCluster, name: str) -> int:
     return sum(voter.node == name for info in cluster.shards_of("default") for voter in info.membership.voters)
 
 
+@pytest.mark.rule(28)
 def test_outdated_node_gets_no_replicas_until_its_upgrade() -> None:
     cluster = serving_cluster("n1", "n2", "n3")
     cluster.join("n4", protocol=PROTOCOL_VERSION - 1)

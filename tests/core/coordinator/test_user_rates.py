@@ -1,5 +1,7 @@
 """The rate limit of a user in the access policy."""
 
+import pytest
+
 from tests.core.coordinator.fake_cluster import FakeCluster
 from tests.core.coordinator.users import change, cluster
 from zkv.core.access.rules import AccessRules, Rate, Right, User
@@ -21,6 +23,7 @@ def test_a_limit_outlasts_new_passwords_and_a_restart(cluster: FakeCluster) -> N
     assert cluster.state.access.users == (User("ann", (), OLD),)
 
 
+@pytest.mark.rule(45)
 def test_an_administrator_cannot_lift_its_own_limit(cluster: FakeCluster) -> None:
     change(cluster, a.ChangeGrant(9, "root", Right.ADMIN, "*", True), a.PutUser(1, "ann", OLD, ("root",), True), LIMIT)
     cluster.ask(a.UserRequest(AccessRules(cluster.state.access).token("ann"), a.LimitUser(3, "ann", 0, 0)))

@@ -10,6 +10,8 @@ from zkv.core.raft.messages import HardState
 from zkv.core.shard.commands import Put, WriteGroup
 from zkv.ids import ShardId
 
+pytestmark = pytest.mark.rule(5)
+
 ME = b"\0\0\0\0\0\x09" + b"client-one"
 
 

@@ -70,6 +70,7 @@ class ManyShards(Trio):
         self.pass_ms(20)
 
 
+@pytest.mark.rule(9)
 def test_messages_do_not_grow_with_awake_shards() -> None:
     few, many = ManyShards(18), ManyShards(180)
     assert many.messages_in(3_000).total() < 1.2 * few.messages_in(3_000).total()
@@ -82,6 +83,7 @@ def test_followers_of_quiet_leaders_count_as_caught_up() -> None:
     assert all(is_caught_up(one, trio.now_ms - STALE_MS) for one in trio.machines["n1"].node.host.hosted.values())
 
 
+@pytest.mark.rule(8)
 def test_node_heartbeats_give_no_lease() -> None:
     trio = ManyShards()
     trio.lost = lambda source, target, message: not isinstance(message, PeerHeartbeat)

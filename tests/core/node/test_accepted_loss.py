@@ -20,6 +20,8 @@ from zkv.core.shard.transactions.records import CommitShard
 from zkv.ids import ShardId
 from zkv.storage.salvage import lose_ranges
 
+pytestmark = pytest.mark.rule(77)
+
 A2, A4 = only(b"a2"), only(b"a4")
 
 

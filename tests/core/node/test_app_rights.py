@@ -55,6 +55,8 @@ from zkv.documents.store.layout.keys import former_key, loss_key, name_key
 from zkv.ids import TableId
 from zkv.wire import codec
 
+pytestmark = pytest.mark.rule(79)
+
 NEW = new_id("shop", UUID)
 JOB = apps.queue_prefix("shop", b"mail") + b"ready/"
 OWN_NAME = {"database": "shop", "collection": "orders"}
@@ -89,6 +91,7 @@ def test_only_a_right_on_all_collections_opens_an_app(pattern: str, opens: bool)
     assert not rules.permits_some_database("ann", Right.WRITE)
 
 
+@pytest.mark.rule(88)
 @pytest.mark.parametrize(
     ("key", "rights"),
     [(key, "rw") for key in (JOB, apps.result_key("shop", b"f"), OWN + b"/d1", OWN + b"!3/n", NEW + b"/c")]

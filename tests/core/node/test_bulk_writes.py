@@ -10,6 +10,8 @@ from zkv import limits
 from zkv.core.node.turn_contract import NodeConditions
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected, WriteGroup, Written
 
+pytestmark = pytest.mark.rule(17)
+
 BULK = 3_000
 SOON_MS = 100
 

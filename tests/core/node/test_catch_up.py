@@ -28,6 +28,7 @@ def miss_writes(trio: KeepingTrio) -> None:
     trio.pass_ms(200)
 
 
+@pytest.mark.rule(5)
 def test_absent_voter_gets_each_missed_entry_once_and_then_the_files_go(trio: KeepingTrio) -> None:
     trio.write(50)
     miss_writes(trio)
@@ -60,6 +61,7 @@ def test_kept_log_outlasts_restarts(trio: KeepingTrio) -> None:
     assert trio.offers == 0 < trio.streamed
 
 
+@pytest.mark.rule(5)
 def test_entries_that_a_later_leader_can_replace_are_not_kept(trio: KeepingTrio) -> None:
     miss_writes(trio)
     trio.isolate(trio.first)
@@ -122,6 +124,7 @@ def test_writes_during_a_long_snapshot_need_no_second_one(trio: KeepingTrio, mon
     assert trio.offers == 0 < trio.streamed
 
 
+@pytest.mark.rule(5)
 def test_damaged_file_leads_to_a_snapshot(trio: KeepingTrio) -> None:
     miss_writes(trio)
     disk = trio.disks[trio.first]

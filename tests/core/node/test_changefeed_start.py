@@ -16,6 +16,8 @@ from zkv.core.shard.commands import Put, Reason, Written
 from zkv.core.shard.transactions.records import CommitShard, ResolveTransactions, encode
 from zkv.ids import TableId
 
+pytestmark = pytest.mark.rule(32)
+
 
 class Locked(Trio):
     """A shard in which a transaction with an unknown outcome writes the key `a/1`."""

@@ -67,6 +67,7 @@ def feed() -> Feed:
     return Feed()
 
 
+@pytest.mark.rule(36)
 def test_waiting_read_returns_the_next_change(feed: Feed) -> None:
     feed.write(Put(b"a", b"before"))
     start = feed.changes(b"")
@@ -116,6 +117,7 @@ def test_retention_ends_without_a_changefeed(feed: Feed) -> None:
     feed.trio.run(lambda: not any(map(feed.stored, NAMES)), step_ms=50)
 
 
+@pytest.mark.rule(36)
 def test_split_leaves_the_changes_readable_for_both_shards(feed: Feed) -> None:
     position = feed.changes(b"").position
     feed.write(Put(b"a", b"1"), Put(b"x", b"2"))

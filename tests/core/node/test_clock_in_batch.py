@@ -39,6 +39,7 @@ def entries_of_write(trio: Trio, leader: str, operation: Put | PutWithTtl) -> li
     return [(entry.kind, expire_of(entry) is not None) for entry in replica.suffix(before)]
 
 
+@pytest.mark.rule(34)
 @pytest.mark.parametrize("operation", [Put(b"k", b""), PutWithTtl(b"k", b"", 5_000)])
 def test_entries_of_a_write(operation: Put | PutWithTtl) -> None:
     assert entries_of_write(*with_running_clock(), operation) == ONE_ENTRY

@@ -24,6 +24,8 @@ from zkv.core.shard.recovery import RECOVERY_STEP
 from zkv.core.shard.transactions.records import CommitShard, Participant, TransactionId, masked
 from zkv.wire import codec
 
+pytestmark = pytest.mark.rule(95, 96, 98)
+
 WALL_MS = 1_800_000_000_000
 TRANSACTION = TransactionId(bytes(5) + b"aclient id!", 100)
 

@@ -42,6 +42,7 @@ def test_version_of_deleted_replica_is_reported_also_after_a_crash() -> None:
     assert drop(trio, leader).highest_version == 3
 
 
+@pytest.mark.rule(37)
 @pytest.mark.parametrize("group", [PUTS, RAISE])
 def test_followers_cover_what_only_the_leader_has_applied(group: WriteGroup | AtomicGroup) -> None:
     trio = Trio()

@@ -29,6 +29,8 @@ from zkv.core.snapshot.row_stream import PinnedRows
 from zkv.core.snapshot.sender import SnapshotSender
 from zkv.ids import ShardId
 
+pytestmark = pytest.mark.rule(34)
+
 
 def machine_of(trio: Trio, name: str, shard: ShardId = SHARD) -> ShardStateMachine:
     machine = trio.machines[name].node.host.hosted[shard].machine

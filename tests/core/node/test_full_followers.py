@@ -39,6 +39,7 @@ def transfer(trio: Trio, leader: str, target: str) -> bool:
     )
 
 
+@pytest.mark.rule(6)
 def test_full_follower_catches_up_once_the_shard_has_shrunk() -> None:
     trio, leader, _, full = with_full_follower()
     held = applied(trio, full)
@@ -53,6 +54,7 @@ def test_full_follower_catches_up_once_the_shard_has_shrunk() -> None:
     assert applied(trio, full) == held
 
 
+@pytest.mark.rule(6)
 def test_snapshot_waits_while_its_receiver_needs_the_space(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LOG_CACHE_BYTES_PER_NODE_MAX", 200)
     trio = Trio()

@@ -20,6 +20,8 @@ from zkv.documents.store.layout import keys as document_keys
 from zkv.gateway.redis.commands.redelivery_copies import held_key
 from zkv.gateway.redis.model import rows as r
 
+pytestmark = pytest.mark.rule(53)
+
 HOUR_MS = 3_600_000
 OWNER = b"web-1.example:4711:0123456789abcdef"
 JOB = Record("0123456789abcdef01234567")

@@ -41,6 +41,8 @@ from zkv.core.shard.split import Split
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.ids import ClientId, NodeId, ReplicaId, ShardId, TableId
 
+pytestmark = pytest.mark.rule(58)
+
 OTHER = b"\0\0\0\0\0\x09" + b"client-two"
 WAIT_MS_MAX = limits.LEASE_MS + limits.LEASE_DRIFT_MS + 30  # with the commit
 

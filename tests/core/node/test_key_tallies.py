@@ -12,6 +12,8 @@ from zkv.core.protocol.features import KEY_TALLIES
 from zkv.core.shard.commands import Page, Put
 from zkv.core.shard.key_tallies import TallyKeys
 
+pytestmark = pytest.mark.rule(116)
+
 STRING = b"s" + bytes(8)
 NAMES = [b"%04x/hname%d" % (number // 3, number) for number in range(30)]
 PAGES = [b"0002/p%08d" % number for number in range(20)]

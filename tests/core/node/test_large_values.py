@@ -245,6 +245,7 @@ def test_wait_for_a_range_ignores_pieces() -> None:
     assert trio.result(waiting) is True
 
 
+@pytest.mark.rule(56)
 def test_old_reads_get_too_large() -> None:
     trio = Trio()
     leader = trio.leader()
@@ -284,6 +285,7 @@ def test_piece_never_changes_and_is_no_row_of_a_range() -> None:
     assert apply(shard, CheckRange(b"d", b"w", 0, 0), PutLarge(b"k", HEADER)) == [0, 4]
 
 
+@pytest.mark.rule(56)
 def test_upload_stays_while_it_grows_or_a_row_or_a_prepared_write_names_it() -> None:
     growing, named, prepared, unnamed = uploaded(), uploaded(), uploaded(), uploaded()
     apply(growing, PutPiece(b"k", 7, 2, b"d"))
@@ -296,6 +298,7 @@ def test_upload_stays_while_it_grows_or_a_row_or_a_prepared_write_names_it() -> 
     assert apply(unnamed, PutLarge(b"k", HEADER)) == [NO_PIECES]
 
 
+@pytest.mark.rule(56)
 @pytest.mark.parametrize(
     ("at", "sides"), [(b"k\0", None), (piece_key(b"k", 7, 1), None), (b"k", (0, 1)), (b"k\1", (1, 0)), (b"j\0", (0, 1))]
 )

@@ -70,6 +70,7 @@ def batch(number: int, operation: PutWithTtl) -> AtomicGroup:
     return atomic_group(number, SHARD, 1, 1_000, ME, number, max(1, number - 1_000), MAJORITY, False, (operation,))
 
 
+@pytest.mark.rule(34, cases=["100"])
 @pytest.mark.release
 @pytest.mark.parametrize("seed", [100, 107, 111])
 def test_lock_has_one_holder_at_a_time(seed: int) -> None:

@@ -10,6 +10,8 @@ from zkv.core.shard.commands import Page, Put, ScanGroup, Written
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.ids import TableId
 
+pytestmark = pytest.mark.rule(32)
+
 QUEUES = [b"mail/ready/", apps.queue_prefix("shop", b"mail") + b"ready/"]
 
 

@@ -13,6 +13,8 @@ from zkv.core.protocol.messages import HeartbeatAck
 from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
 from zkv.core.shard.commands import Put
 
+pytestmark = pytest.mark.rule(98)
+
 OFFSET_MS = 1_800_000_000_000  # of the time of day from the monotonic clock
 
 

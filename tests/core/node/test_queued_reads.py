@@ -117,6 +117,7 @@ def test_queued_read_notices_a_split() -> None:
     assert release(trio, leader) == Reason.STALE_RANGE
 
 
+@pytest.mark.rule(17)
 def test_queued_read_ends_when_rights_change() -> None:
     trio, leader = with_waiting_read()
     trio.machines[leader].node.from_coordinator(PolicyAnswer(0, AccessPolicy(version=1)))

@@ -28,6 +28,8 @@ from zkv.gateway.redis.model import tables as redis_tables
 from zkv.gateway.service import SETTINGS_TABLE
 from zkv.ids import TableId
 
+pytestmark = pytest.mark.rule(53, 66)
+
 HOUR_MS = 3_600_000
 
 

@@ -23,6 +23,8 @@ from zkv.core.shard.stamped_reads import StampedRead, StampedReserve, StampedSca
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.ids import TableId
 
+pytestmark = pytest.mark.rule(88)
+
 Form = Callable[[bytes], Group]
 
 

@@ -30,6 +30,8 @@ from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.transactions.records import CommitShard, TransactionId
 from zkv.ids import NodeId, TableId
 
+pytestmark = pytest.mark.rule(35)
+
 SNAPSHOT = 4_711
 
 

@@ -21,6 +21,8 @@ from zkv.core.snapshot.messages import SnapshotBlock, SnapshotChunk
 from zkv.lab.sim.faults.swarm import small_limits
 from zkv.storage.salvage import lose_ranges
 
+pytestmark = pytest.mark.rule(77)
+
 
 @pytest.fixture
 def trio() -> Iterator[KeepingTrio]:

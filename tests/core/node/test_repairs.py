@@ -36,6 +36,8 @@ from zkv.monitoring.process_status import ReplicaStatus
 from zkv.storage.salvage import lose_ranges
 from zkv.wire import codec
 
+pytestmark = pytest.mark.rule(77)
+
 ROWS = row_range(1, b"a2", b"a4")
 COUNTERS = (b"a", b"b")
 HIGH = 1 << 39

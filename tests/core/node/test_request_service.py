@@ -36,6 +36,8 @@ from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.sessions import client_id_birth_max
 from zkv.ids import ClientId
 
+pytestmark = pytest.mark.promise("durable")
+
 
 @pytest.fixture
 def trio() -> Trio:
@@ -272,6 +274,7 @@ def test_request_for_stale_range_gets_new_descriptor(trio: Trio) -> None:
     assert refused.descriptor.leader != 0
 
 
+@pytest.mark.rule(17)
 def test_write_without_majority_times_out(trio: Trio) -> None:
     leader = trio.leader()
     trio.lost = lambda source, target, message: isinstance(message, AppendRequest)

@@ -18,6 +18,8 @@ from zkv.core.shard.stamped_reads import StampedReserve
 from zkv.core.shard.transactions.records import CommitShard
 from zkv.ids import ClientId, TableId
 
+pytestmark = pytest.mark.rule(74)
+
 OTHER = ClientId(b"\0\0\0\0\0\x09" + b"client-two")
 KEY = (b"k",)
 ROUND_MS = 50  # enough for a commit

@@ -23,6 +23,8 @@ from zkv.core.shard.transactions.records import CommitShard
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import hash_partition
 
+pytestmark = pytest.mark.rule(16, 94)
+
 
 def block(*keys: bytes, value: bytes = b"value", ttls_ms: tuple[int, ...] = ()) -> PutBlock:
     return PutBlock(keys[0], pack_block(list(keys), [value] * len(keys), ttls_ms), len(keys), ttls_ms)

@@ -9,6 +9,8 @@ from zkv.core.multiraft.multiraft import LostStateError
 from zkv.core.raft.replica import Role
 from zkv.core.shard.commands import Put, WriteGroup, Written
 
+pytestmark = pytest.mark.rule(1)
+
 CLIENT_ID = b"\0\0\0\0\0\x09" + b"client-one"
 
 

@@ -13,6 +13,8 @@ from zkv.core.shard.commands import EFFECT_UNKNOWN, MAJORITY, Increment, Reason,
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.sessions import client_id_birth_max, packed_sessions
 
+pytestmark = pytest.mark.rule(13)
+
 IDLE_MS = 4_000
 
 
@@ -51,6 +53,7 @@ def site(monkeypatch: pytest.MonkeyPatch) -> Site:
     return Site()
 
 
+@pytest.mark.rule(12)
 def test_a_retry_gets_its_result_until_the_idle_session_is_evicted(site: Site) -> None:
     client = site.new_id()
     first = site.write(client)

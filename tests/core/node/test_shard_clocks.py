@@ -15,6 +15,8 @@ from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.core.shard.waiting.messages import Changed, WaitForChange
 from zkv.ids import TableId
 
+pytestmark = pytest.mark.rule(34)
+
 
 @pytest.fixture
 def trio() -> Trio:

@@ -76,6 +76,7 @@ def test_spare_pins_count_in_the_same_share(leader: Leader) -> None:
     assert (len(leader.refusals("report.py", *spares)), leader.pins.total) == (5, 4)
 
 
+@pytest.mark.rule(17)
 def test_only_an_administrator_gets_the_reserve() -> None:
     ann = Owner("ann", "10.0.0.1", "zkv backup")
     assert account_of(ann, AccessRules(users.POLICY)) == "the user ann"

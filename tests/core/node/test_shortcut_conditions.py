@@ -25,6 +25,8 @@ from zkv.core.shard.read_views.messages import PauseWrites, ResumeWrites
 from zkv.ids import NodeId, ReplicaId, ShardId
 from zkv.wire import codec
 
+pytestmark = pytest.mark.rule(60)
+
 PUT = put(1, b"1")
 HELLO = Hello(1, PROTOCOL_VERSION, CLUSTER)
 

@@ -12,6 +12,8 @@ from zkv.core.shard.grants.messages import CachedRead, Granted, Invalidate, Rele
 from zkv.core.shard.key_layout import unpack_row
 from zkv.ids import ShardId
 
+pytestmark = pytest.mark.rule(60)
+
 
 def test_put_takes_three_shortcut_turns_and_the_next_read_sees_it() -> None:
     _, leader, follower, _ = settled()
@@ -39,6 +41,7 @@ def test_grants_and_invalidations_need_no_timers() -> None:
     assert [type(reply) for reply in leader.replies] == [Written]
 
 
+@pytest.mark.rule(7)
 def test_follower_acknowledges_after_its_flush() -> None:
     _, leader, follower, _ = settled()
     follower.machine.slow_disk = True
@@ -77,6 +80,7 @@ def test_shortcut_turn_asks_for_timers_that_send_deferred_appends() -> None:
     assert trio.now_ms == began_ms + 10
 
 
+@pytest.mark.rule(8)
 @pytest.mark.parametrize(("step_ms", "is_served"), [(1, True), (2, False), (-1, False)])
 def test_lease_is_checked_by_the_clock_of_the_shortcut_turn(step_ms: int, is_served: bool) -> None:
     trio, leader, _, _ = settled()

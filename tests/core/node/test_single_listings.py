@@ -31,6 +31,7 @@ def send(nodes: AppNodes, *groups: Group) -> None:
     nodes.pass_ms(50)
 
 
+@pytest.mark.rule(79)
 @pytest.mark.parametrize("rows", [(SECOND,), (DROPPED, GARBAGE)])
 def test_a_listing_must_replace_the_present_name(rows: tuple[Put, ...]) -> None:
     nodes = AppNodes()
@@ -83,6 +84,7 @@ def test_an_old_lease_gives_no_name() -> None:
     assert not succeeds(nodes, nodes.batch(FIRST))
 
 
+@pytest.mark.rule(79)
 def test_unlisted_ids_are_closed_during_a_restore() -> None:
     nodes, mark = AppNodes(), b"catalogue/e"
     nodes.store(Put(mark, b"1"))

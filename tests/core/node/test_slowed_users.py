@@ -26,6 +26,8 @@ from zkv.core.shard.transactions.records import CommitShard, Participant
 from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.ids import ShardId, TableId
 
+pytestmark = pytest.mark.rule(46)
+
 START_MS = 10_000
 LIMITED = replace(POLICY, users=(changed_user(POLICY.users[0], rate=Rate(1)),))
 

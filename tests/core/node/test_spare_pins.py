@@ -44,6 +44,7 @@ def test_page_can_be_repeated_but_passed_rows_are_gone() -> None:
     assert trio.keys_after(b"") is None
 
 
+@pytest.mark.rule(35)
 def test_follower_that_has_passed_the_entry_pins_nothing() -> None:
     trio = Paused()
     trio.answer(trio.leader(), ResumeWrites(*GROUP, trio.leader(), ()))
@@ -90,6 +91,7 @@ def test_disk_that_fills_drops_the_rows_but_a_full_one_can_be_saved(was_full: bo
     assert (trio.keys_after(b"") is not None) == was_full
 
 
+@pytest.mark.rule(35)
 @pytest.mark.parametrize("is_committed", [True, False])
 def test_prepared_write_belongs_to_a_spare_pin_if_committed(is_committed: bool) -> None:
     home = CommitShard(TableId(9), b"k", 100, 1)

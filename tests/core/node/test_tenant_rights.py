@@ -10,6 +10,8 @@ from zkv.core.shard import atomic_batch as atomic
 from zkv.core.shard.commands import Delete, Increment, Put
 from zkv.core.shardmap.partitioner import after_prefix
 
+pytestmark = pytest.mark.rule(108)
+
 ID = "0123456789abcdef"
 RECORD = tenants.encode_record(tenants.Record(ID, 0))
 

@@ -21,6 +21,7 @@ def new_node() -> Node:
     return node
 
 
+@pytest.mark.rule(8)
 def test_clock_is_read_after_receive_and_sends_precede_write() -> None:
     node, io, peer = new_node(), RecordingIo(), (NodeId("n2"), 1)
     node.host.effects.messages[peer] = node.host.effects.bulk[peer] = [BulkReceipt(1, 1)]

@@ -19,6 +19,8 @@ from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.ids import NodeId, ShardId
 from zkv.wire import codec
 
+pytestmark = pytest.mark.rule(45)
+
 READ = ReadGroup(1, SHARD, 1, 5_000, False, (b"k",))
 
 

@@ -67,6 +67,7 @@ def test_followers_move_before_leaders() -> None:
     assert all(leaders[move.shard] != move.source or move.source == "a" for move in moves)
 
 
+@pytest.mark.promise("balance")
 def test_balancing_starts_at_begin_and_stops_at_end() -> None:
     """The fair share is 5 of 20 shards. 6 (1.2 times) start no move, 7 do, until the load is within 10 %."""
     balancer = RangeBalancer(BalancerSettings(gain=0, move_cooldown_ms=0))

@@ -1,7 +1,11 @@
 """Heartbeat rounds, leases, and the staleness of a follower."""
 
+import pytest
+
 from zkv.core.raft.leader_lease import NEVER_MS, HeartbeatRounds
 from zkv.core.raft.read_index import StalenessBound
+
+pytestmark = pytest.mark.promise("linearizable")
 
 
 def test_lease_starts_at_send_of_answered_round() -> None:

@@ -209,6 +209,7 @@ def test_replica_without_vote_never_campaigns() -> None:
 # Snapshots
 
 
+@pytest.mark.rule(21)
 def test_snapshot_is_wanted_only_if_log_lacks_its_entry() -> None:
     follower = replica(entries=(entry(1, 1), entry(2, 1), entry(3, 1)), commit=1, applied=1)
     assert not follower.wants_snapshot(EntryId(1, 1))

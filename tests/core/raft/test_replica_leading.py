@@ -1,5 +1,7 @@
 """A single leader: what it sends, commits and acknowledges, its lease, and leader transfers."""
 
+import pytest
+
 from tests.core.raft.single_replica import (
     FOUR,
     ONE,
@@ -179,6 +181,7 @@ def test_leader_transfer_rejects_proposals() -> None:
     ]
 
 
+@pytest.mark.rule(8)
 def test_lease_needs_applied_entry_of_term_and_recent_round() -> None:
     leader = elected(replica())
     leader.step(reply(leader, 2, 1))
@@ -208,6 +211,7 @@ def test_follower_is_as_fresh_as_returned_timestamp() -> None:
     assert one.complete_as_of_ms() == stamp_ms
 
 
+@pytest.mark.rule(8)
 def test_read_of_a_new_leader_waits_for_the_first_entry_of_its_term() -> None:
     """Until then, the leader does not know which earlier entries are committed."""
     leader = elected(replica())

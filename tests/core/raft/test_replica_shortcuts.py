@@ -28,6 +28,8 @@ from zkv.core.raft.messages import AppendReply, AppendRequest, Entry, EntryKind,
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import Replica
 
+pytestmark = pytest.mark.rule(60)
+
 TIMEOUT_MS = 5
 FOLLOWS_SINCE_MS = START_MS + 600
 MEMBERSHIP = encode_membership(group(1, 2, 3, learners=(4,), version=2))

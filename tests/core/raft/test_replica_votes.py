@@ -1,5 +1,7 @@
 """A single replica: when it votes, and when it campaigns."""
 
+import pytest
+
 from tests.core.raft.single_replica import (
     ONE,
     SHARD,
@@ -29,6 +31,7 @@ from zkv.core.raft.replica import Role
 from zkv.ids import ReplicaId
 
 
+@pytest.mark.rule(9)
 def test_votes_are_refused_during_leader_contact() -> None:
     follower = replica()
     follower.step(append(term=1))

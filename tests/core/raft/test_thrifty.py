@@ -68,6 +68,7 @@ def commit_without_slow_peer(leader: Replica, *, slow: int, other: int) -> None:
     commit(leader, by=other)
 
 
+@pytest.mark.promise("available")
 def test_slow_peer_returns_after_reply_and_backoff() -> None:
     leader = new_leader(1, 2, 3)
     commit_without_slow_peer(leader, slow=2, other=3)

@@ -16,6 +16,8 @@ from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.snapshot.row_stream import PinnedRows
 from zkv.ids import ReplicaId
 
+pytestmark = pytest.mark.rule(36)
+
 DOCUMENT, JOB = b"d000000000000000/d1", b"d000.shop.q.mail/.1"
 KEYS = (DOCUMENT, JOB, b"f000000000000000/d1", b"f000.blog.r.page/")
 

@@ -29,6 +29,8 @@ from zkv.core.shard.commands import (
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import ShardId
 
+pytestmark = pytest.mark.rule(29)
+
 NOT_APPLIED = Failed(ConditionError.NOT_APPLIED, 0)
 
 

@@ -11,6 +11,7 @@ from zkv.core.shard.key_layout import WriteBatch, pack_row, row_key
 ROW = pack_row(1, b"value")
 
 
+@pytest.mark.rule(20)
 def test_each_flipped_bit_is_refused() -> None:
     block = pack_block([b"b", b"c"], [ROW, ROW])
     assert check_block(block, b"b", b"") == ([b"b", b"c"], [ROW, ROW])
@@ -19,6 +20,7 @@ def test_each_flipped_bit_is_refused() -> None:
         assert check_block(Block(data, block.checksum), b"", b"") is None
 
 
+@pytest.mark.rule(20)
 @pytest.mark.parametrize("keys", [b"a c", b"b d", b"c b", b"b b", b"b", b""])
 def test_keys_must_ascend_within_the_range_and_have_one_row_each(keys: bytes) -> None:
     assert check_block(pack_block(keys.split(), [ROW, ROW]), b"b", b"d") is None

@@ -25,6 +25,8 @@ from zkv.core.shard.transactions.records import CommitShard, ResolveTransactions
 from zkv.core.snapshot.row_stream import PinnedRows
 from zkv.ids import ReplicaId, TableId
 
+pytestmark = pytest.mark.rule(36)
+
 
 def stored_changes(shard: Shard) -> Iterator[tuple[bytes, bytes]]:
     return shard.rows.scan(b"p", b"q")

@@ -10,6 +10,8 @@ from zkv.core.shard.split import Split
 from zkv.core.shard.transactions.records import Participant, ResolveTransactions
 from zkv.ids import ReplicaId, ShardId
 
+pytestmark = pytest.mark.rule(38)
+
 OTHER = Participant(TABLE, b"x", b"y")
 
 

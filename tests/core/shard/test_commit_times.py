@@ -1,5 +1,7 @@
 """The commit times that a shard's log gives, and the pages and seeks that rest on them (rules 95 to 97)."""
 
+import pytest
+
 from tests.core.shard.atomic_groups import atomic_group
 from tests.core.shard.changefeeds import keep, split
 from tests.core.shard.merges import LEFT, RIGHT, Shard, merged
@@ -14,6 +16,8 @@ from zkv.core.shard.commands import MAJORITY, Put
 from zkv.core.shard.records import TimedBatch
 from zkv.core.shard.times import marks
 from zkv.core.shard.transactions.records import Participant, TimedResolve
+
+pytestmark = pytest.mark.rule(95, 96, 97)
 
 
 def at(second):

@@ -33,6 +33,8 @@ from zkv.core.shard.metadata import ShardMetadata, is_metadata
 from zkv.core.shard.transactions.records import CommitShard, ResolveTransactions
 from zkv.ids import TableId
 
+pytestmark = pytest.mark.rule(34)
+
 _sequence = count(1)
 
 

@@ -37,6 +37,7 @@ from zkv.core.shard.merge.entries import (
 )
 
 
+@pytest.mark.rule(12, 15)
 @pytest.mark.parametrize("shared", [False, True], ids=["apart", "in one space"])
 @pytest.mark.parametrize("chunk", [1, 10_000])
 def test_merged_target_has_rows_and_sessions_of_both(
@@ -106,6 +107,7 @@ def test_restart_between_chunks_keeps_copied_rows(monkeypatch: pytest.MonkeyPatc
     assert (target.write(1, Put(b"n", b"x")), target.write(1, Put(b"n", b"x"), client=YOUNG)) == ([1], [3])
 
 
+@pytest.mark.rule(23)
 def test_frozen_shard_serves_again_after_rollback() -> None:
     source = Shard(RIGHT)
     source.write(1, Put(b"n", b"1"))

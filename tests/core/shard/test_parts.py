@@ -2,6 +2,7 @@
 
 from itertools import combinations, product
 
+import pytest
 from msgspec import structs
 
 from tests.core.shard.atomic_groups import atomic_group
@@ -22,6 +23,8 @@ from zkv.core.shard.commands import MAJORITY, Delete, Put
 from zkv.core.shard.transactions.locks import LOCKED
 from zkv.core.shard.transactions.records import Participant, ResolveTransactions, remaining
 from zkv.ids import ClientId
+
+pytestmark = pytest.mark.rule(54)
 
 FAR = 10 * limits.WINDOW_SEQUENCES
 

@@ -43,6 +43,7 @@ def begin_turn(shard: Shard, *operations: Operation) -> WriteBatch:
     return changes
 
 
+@pytest.mark.rule(52)
 @pytest.mark.parametrize("seed", range(12))
 def test_scans_return_the_stored_rows(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng, shard, present = Random(seed), Shard(), set[bytes]()

@@ -136,6 +136,7 @@ def test_group_with_old_range_version_is_rejected(shard: Shard) -> None:
     assert shard.write(1, Put(b"k", b"v"), retry=True) == [1], "a rejection for the range is not stored"
 
 
+@pytest.mark.rule(13)
 def test_client_id_at_or_below_floor_is_rejected(shard: Shard) -> None:
     shard.write(1, Increment(b"n", 1))
     shard.entry(EntryKind.EVICT, records.encode(Evict((ALICE,))))

@@ -22,6 +22,8 @@ from zkv.core.shard.transactions.records import CommitShard, Outcome, Participan
 from zkv.core.shard.transactions.resolution import outcome_of
 from zkv.ids import ReplicaId, ShardId, TableId
 
+pytestmark = [pytest.mark.rule(30, 33), pytest.mark.promise("transactions")]
+
 
 def outcome(shard: Shard, transaction: TransactionId = MINE) -> Outcome:
     return outcome_of(shard.machine.transactions, shard.machine.sessions, transaction)

@@ -53,6 +53,7 @@ def test_a_database_that_has_come_and_gone_is_noticed(lost: tuple[int, ...]) -> 
     assert follower.drops.look(follower.map, "redis-2") == (0, len(lost) == 3)
 
 
+@pytest.mark.promise("shard-map")
 def test_consecutive_deltas_are_applied() -> None:
     follower = follower_at(3)
     follower.on_broadcast(delta(4, shards=(shard(7),)))

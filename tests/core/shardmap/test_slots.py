@@ -9,6 +9,8 @@ from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import HASH_SLOTS, hash_slot
 from zkv.core.shardmap.slots import border_at, key_at, key_in_slot, nearest_split_key, slots_of
 
+pytestmark = pytest.mark.rule(55)
+
 
 def hash_shard(start: bytes, end: bytes) -> ShardDescriptor:
     return structs.replace(shard(1, start, end), partitioner=Partitioner.HASH)

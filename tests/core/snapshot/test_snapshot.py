@@ -205,6 +205,7 @@ class Table:
         return (row for row in (reversed(found) if reverse else found))
 
 
+@pytest.mark.rule(20)
 def test_pinned_rows_ignore_later_writes_and_other_spaces() -> None:
     client = b"c" * 16
     table = Table(

@@ -166,6 +166,7 @@ def test_index_stays_if_normalization_finds_duplicates() -> None:
     assert indexes(shop, USERS) == before
 
 
+@pytest.mark.rule(43)
 def test_expiry_deletes_only_what_the_filter_matches() -> None:
     shop = upgraded(VISITS)
     assert shop.run(shop.client.expire()) == 1

@@ -57,6 +57,7 @@ ENDINGS = {
 }
 
 
+@pytest.mark.rule(26)
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("field", ["_id", "code"])
 def test_duplicate_is_raised_at_its_insert(app: Application, field: str, ending: str) -> None:

@@ -88,6 +88,7 @@ def test_further_commits_remove_what_one_cannot(monkeypatch: pytest.MonkeyPatch)
     assert ids(shop) == [19, "large"]
 
 
+@pytest.mark.rule(64)
 @pytest.mark.parametrize("moment", range(4))
 def test_inserts_of_two_clients_get_different_places(moment: int) -> None:
     shop = capped(max=3)

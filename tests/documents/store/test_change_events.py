@@ -60,6 +60,7 @@ def refusal(shop: Shop, **options: Any) -> int:
     return refused.value.code
 
 
+@pytest.mark.rule(65)
 @pytest.mark.parametrize("has_root", [False, True])
 def test_each_operation_of_a_transaction_is_an_event(shop: Shop, has_root: bool) -> None:
     shop.run(shop.client.create_collection(USERS, IMAGES))
@@ -172,6 +173,7 @@ def test_a_stream_begins_at_the_time_of_each_event(shop: Shop, collection: str) 
         assert kinds(all_events(shop, again)) == kinds(found[place:])
 
 
+@pytest.mark.rule(99)
 def test_a_time_is_refused_unless_the_events_since_then_are_known(shop: Shop) -> None:
     shop.insert({"_id": 0})
     before = Timestamp(shop.now_ms // 1_000, 1)

@@ -23,6 +23,8 @@ from zkv.documents.store.change_streams.watch_tokens import place_of, read_token
 from zkv.documents.store.layout.collection import Namespace
 from zkv.errors import HistoryGone, NoSuchTenant, Timeout, Unavailable
 
+pytestmark = pytest.mark.rule(115)
+
 OTHER = USERS._replace(collection="other")
 both_placements = pytest.mark.parametrize("namespace", [USERS, INVOICES], ids=["shared", "tenant"])
 present_or_not = pytest.mark.parametrize("exists", [True, False], ids=["present", "absent"])

@@ -123,6 +123,7 @@ def test_a_winner_is_remembered_until_it_is_much_worse() -> None:
     assert [examined(shop, filter=wide) for _ in range(2)] == [limits.TRIAL_ROWS + 4, 4]
 
 
+@pytest.mark.rule(44)
 @pytest.mark.parametrize("sort", [{}, {"_id": 1}, {"at": -1}])
 def test_another_plan_continues_a_cursor(sort: dict[str, int]) -> None:
     shop = users()
@@ -131,6 +132,7 @@ def test_another_plan_continues_a_cursor(sort: dict[str, int]) -> None:
     assert examined(users(), filter=MISLEADING, sort=sort) < COUNT // 2
 
 
+@pytest.mark.rule(44)
 def test_the_drop_of_a_rival_index_omits_no_document() -> None:
     shop = users()
     cursor = shop.run(shop.client.find(USERS, filter=MISLEADING))

@@ -110,6 +110,7 @@ def test_reads_are_whole_or_fail_when_their_collection_goes(name: str, monkeypat
             assert running.finish() in allowed, removal
 
 
+@pytest.mark.rule(44)
 @pytest.mark.parametrize("last", [{"$project": {"n": 1}}, {"$project": {"n": {"$divide": [COUNT, "$whole"]}}}])
 def test_a_group_of_a_dropped_collection_has_no_result_or_error_from_a_part(
     last: dict[str, Any], monkeypatch: pytest.MonkeyPatch

@@ -18,6 +18,16 @@ def site() -> Site:
     return Site()
 
 
+@pytest.mark.rule(
+    88,
+    cases=[
+        "True-changed by id, changed by index",
+        "True-changed by id, deleted by id",
+        "True-changed by id, deleted by index",
+        "True-changed by range, changed by id",
+        "True-deleted by range, changed by id",
+    ],
+)
 @pytest.mark.parametrize("names", PAIRS, ids=", ".join)
 @pytest.mark.parametrize("has_stamps", [True, pytest.param(False, marks=pytest.mark.slow)])
 def test_no_attempt_sees_two_moments(
@@ -46,6 +56,7 @@ def test_read_of_a_newer_document_moves_the_moment_without_a_log_entry(site: Sit
     assert len(app.requests) == 1
 
 
+@pytest.mark.rule(88)
 @pytest.mark.parametrize("earlier", [{"_id": 1}, {"_id": {"$lt": 2}}], ids=["row", "range"])
 def test_hot_read_is_not_returned_beside_an_outdated_one(site: Site, earlier: dict[str, object]) -> None:
     app, seen, pending = Application(site), [], ["after"]
@@ -84,6 +95,7 @@ def seats_of(app: Application, *, has_met_duplicate: bool) -> zkv.Collection:
     return seats
 
 
+@pytest.mark.rule(88)
 @pytest.mark.parametrize("ending", ["commit", "cancel", "exception"])
 @pytest.mark.parametrize("has_met_duplicate", [False, True], ids=["assumed", "read"])
 @pytest.mark.parametrize("field", ["_id", "code"])

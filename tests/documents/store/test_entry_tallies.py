@@ -72,6 +72,7 @@ def test_drawn_counts_and_skips_agree_with_a_scan(kind: str, seed: int) -> None:
     assert tallies or (kind == "multikey" and special == "b")
 
 
+@pytest.mark.rule(116)
 @pytest.mark.parametrize(
     ("spec", "found", "is_tallied"),
     [({"tags": "a"}, 9, True), ({"tags": "a", "n": {"$gt": 5}}, 3, True), ({"tags": {"$gte": "a"}}, 9, False)],
@@ -86,6 +87,7 @@ def numbers() -> Shop:
     return shop_with([{"_id": n, "a": n} for n in range(9)], {"a": 1})
 
 
+@pytest.mark.rule(116)
 def test_a_count_notices_an_array_that_arrives_meanwhile() -> None:
     for shop, running in at_each_step(numbers, lambda shop: shop.client.count(USERS, filter={"a": {"$gte": 0}})):
         shop.run(shop.new_client().insert(USERS, [{"a": [20, 21, 22]}]))

@@ -16,6 +16,8 @@ from zkv.documents.store.catalogue.index_usage import IndexUses, Reads
 from zkv.documents.store.layout import limits
 from zkv.documents.store.operations import ttl_indexes
 
+pytestmark = pytest.mark.rule(111)
+
 NAME = {"key": {"name": 1}, "unique": True}
 GROUP = {"key": {"group": 1}}
 OLD, NEW = date(0), date(2 * 10**12)

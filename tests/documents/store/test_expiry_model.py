@@ -135,6 +135,7 @@ def compare(seed: int, calls: int) -> None:
     assert (sorted(copy), is_valid(shop)) == (raw.distinct("_id"), True)
 
 
+@pytest.mark.rule(111)
 @pytest.mark.parametrize("seed", [0, 2])
 def test_calls_agree_with_a_collection_without_the_expired_documents(seed: int) -> None:
     compare(seed, 40)

@@ -130,12 +130,13 @@ def check_history(seed: int, shop: FollowedShop) -> None:
             assert running.outcome.tenant_id == (records["acme"].id if scope == ACME and "acme" in records else "")
 
 
+@pytest.mark.rule(112, cases=["seeds0", "seeds1"])
 @pytest.mark.parametrize(
     "seeds",
     [
         range(1),
         pytest.param(range(1, 15), marks=pytest.mark.slow),
-        pytest.param(range(15, 300), marks=pytest.mark.release),
+        pytest.param(range(15, 300), marks=pytest.mark.slow),
     ],
 )
 def test_a_copy_equals_the_collections_at_its_moment(seeds: range, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -171,6 +172,7 @@ def test_a_load_of_many_tenants_needs_few_round_trips_and_a_refresh_one(shop: Fo
     assert copy.documents("invoices")["7"] == [{"_id": 1}, {"_id": 2}]
 
 
+@pytest.mark.rule(113)
 def test_a_report_ends_while_a_tenant_is_created_before_each_of_its_requests(shop: FollowedShop) -> None:
     copy = shop.new_copy(ALL, invoices=True)
     running = Running(shop, copy.refresh())
@@ -184,6 +186,7 @@ def test_a_report_ends_while_a_tenant_is_created_before_each_of_its_requests(sho
     assert copy.documents("invoices").keys() == copy.tenants.keys() - {"acme"} != set()
 
 
+@pytest.mark.rule(112)
 def test_a_load_reads_changes_between_its_batches_and_repeats_no_page_after_errors(
     shop: FollowedShop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -215,6 +218,7 @@ def test_an_unconfirmed_batch_comes_again_without_its_old_moment(shop: FollowedS
     assert copy.documents("invoices") == {"acme": [{"_id": 1}, {"_id": 2}]}
 
 
+@pytest.mark.rule(114)
 def test_only_a_change_of_expiry_replaces_a_part(shop: FollowedShop) -> None:
     shop.run(shop.client.insert(INVOICES, [{"_id": 1}]))
     copy = shop.new_copy(ACME, invoices=True)

@@ -98,6 +98,7 @@ def test_duplicate_in_a_unique_index_agrees_with_the_document() -> None:
     assert Paused(shop, results_of(transaction, [number_of(BARBARA)])).finish().code == Code.WriteConflict
 
 
+@pytest.mark.rule(88)
 @pytest.mark.parametrize("gives_stamps", [True, False])
 def test_gaps_in_several_replies_are_checked_at_one_moment(gives_stamps: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """One of two documents exists at each moment. It is always the one that the next request does not ask for."""

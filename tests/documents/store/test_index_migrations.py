@@ -59,6 +59,7 @@ def test_a_killed_replacement_is_finished_or_rolled_back(change: str, rolls_back
         assert shop.run(migration(shop, final).differences()) == ([], [], [])
 
 
+@pytest.mark.rule(43)
 @pytest.mark.parametrize("new", [OPTIONAL, {"key": {"email": 1, "tenant": 1}, "unique": True}])
 def test_the_unique_rule_holds_at_each_step(new: Spec) -> None:
     shop = filled(UNIQUE)
@@ -69,6 +70,7 @@ def test_the_unique_rule_holds_at_each_step(new: Spec) -> None:
     assert listed(shop) == listed(filled(new))
 
 
+@pytest.mark.rule(43, cases=["0"])
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_two_migrations_beside_writers_and_readers(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:

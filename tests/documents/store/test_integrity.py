@@ -12,6 +12,8 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.keys import COUNT, DOCUMENT, ENTRY, PIECE, UNIQUE_ENTRY, kind_of
 
+pytestmark = pytest.mark.rule(63)
+
 INDEXES = [
     {"key": {"mail": 1}, "name": "mail", "unique": True},
     {"key": {"tags": 1, "age": -1}, "name": "tags"},

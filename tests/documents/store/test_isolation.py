@@ -38,6 +38,7 @@ def find(store: DocumentStore, namespace: Namespace, spec: dict[str, Any]) -> St
     return list(map(decode, batch))
 
 
+@pytest.mark.rule(41, 88)
 @pytest.mark.parametrize("first", [{"_id": 0}, {"_id": {"$lt": 1}}, {"money": 10}])
 @pytest.mark.parametrize("is_sharded", [False, True])
 def test_read_after_a_change_of_an_earlier_one_is_a_conflict(first: dict[str, Any], is_sharded: bool) -> None:

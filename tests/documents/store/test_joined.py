@@ -257,6 +257,7 @@ def test_client_caches_only_the_committed_state_of_a_collection(app: Application
     assert cache.known(Namespace(app.name, "drafts")) is None
 
 
+@pytest.mark.rule(26)
 @pytest.mark.parametrize(
     "operation",
     [

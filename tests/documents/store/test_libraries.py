@@ -24,6 +24,7 @@ def codes(reply: dict[str, Any]) -> list[int]:
     return [error["code"] for error in reply.get("writeErrors", ())]
 
 
+@pytest.mark.rule(43)
 @pytest.mark.parametrize(("version", "is_renewed"), [("99.0", True), ("1.0", False)])
 def test_only_newer_stemmers_renew_a_text_index(
     shop: Shop, monkeypatch: pytest.MonkeyPatch, version: str, is_renewed: bool

@@ -12,6 +12,8 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.store.changes.cluster_time import OF_CLUSTER, Clock, timestamp_of
 from zkv.documents.store.layout import limits
 
+pytestmark = pytest.mark.rule(99)
+
 
 def in_four_shards(seed=0):
     shop = Shop()

@@ -43,6 +43,7 @@ def increment(shop: Shop, filter: dict[str, Any]) -> Steps[Any]:
     return shop.new_client().update(USERS, [{"q": filter, "u": {"$inc": {"old": 1}}, "multi": not filter}])
 
 
+@pytest.mark.rule(89)
 def test_write_at_any_step_is_kept() -> None:
     for shop, running in at_each_step(filled, migration):
         shop.run(increment(shop, {}))
@@ -80,6 +81,7 @@ def test_drawn_interleavings_with_kills_lose_nothing(layout: str) -> None:
         assert shop.run(shop.client.validate(USERS))["valid"]
 
 
+@pytest.mark.rule(89)
 def test_result_that_still_matches_is_not_stored() -> None:
     shop = filled()
     before = shop.find()

@@ -12,6 +12,8 @@ from zkv.documents.store.layout.retention_times import SESSION_TTL_MS
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 
+pytestmark = pytest.mark.rule(42)
+
 
 def drop(shop: Shop, other: DocumentStore) -> None:
     shop.run(other.drop_collection(USERS))

@@ -126,6 +126,7 @@ def test_a_large_read_without_writes_is_not_sent_twice() -> None:
     assert second < first  # it takes the markers first, so no page is read again
 
 
+@pytest.mark.rule(41)
 @pytest.mark.parametrize("is_sharded", [False, True])
 def test_a_read_that_takes_its_markers_first_sees_a_write_after_any_request(*, is_sharded: bool) -> None:
     def read_before() -> Bank:

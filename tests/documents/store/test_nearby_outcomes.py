@@ -13,6 +13,8 @@ from zkv.documents.store.layout.retention_times import OUTCOME_TTL_MS
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 
+pytestmark = pytest.mark.rule(42)
+
 SESSION = b"session"
 HOUR_MS = 3_600_000
 

@@ -178,6 +178,7 @@ def test_the_natural_order_is_that_of_rising_ids_or_of_the_writes() -> None:
     assert ids_of(shop.find(sort={"$natural": -1})) == ids_of(shop.find(hint={"$natural": -1})) == ids[::-1]
 
 
+@pytest.mark.rule(43)
 def test_an_index_build_notices_an_update_before_any_of_its_requests(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "BUILD_PAGE_ROWS", 2)
     for requests in range(100):

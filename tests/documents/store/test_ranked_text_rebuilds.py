@@ -22,6 +22,8 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.text.search import BY_SCORE, search_filter
 
+pytestmark = pytest.mark.rule(43)
+
 TEXT = {"key": {"t": "text"}, "name": "t_text"}
 NOTES = [{"_id": 1, "t": "happy shipping"}, {"_id": 2, "t": "ships"}, {"_id": 3, "t": "tea"}]
 SHIP = {"$text": {"$search": "ship"}}

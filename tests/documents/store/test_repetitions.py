@@ -18,6 +18,8 @@ from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.errors import Conflict, Unavailable
 from zkv.limits import RESERVATION_MS
 
+pytestmark = pytest.mark.rule(74)
+
 
 def key_of(shop: Shop, user: int) -> bytes:
     collection = shop.run(shop.client._state.catalogue.find(USERS))
@@ -119,6 +121,7 @@ def test_repetition_gets_its_earlier_reads_with_one_reservation() -> None:
     assert [user["money"] for user in shop.find()] == [10, 6, 15, 10]
 
 
+@pytest.mark.rule(88)
 def test_row_of_a_lost_reservation_is_not_used_beside_a_later_read() -> None:
     shop = bank()
     move(shop, first := shop.client.begin_transaction(), 0, 1, 0)

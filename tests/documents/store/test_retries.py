@@ -28,7 +28,7 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("small")
 @pytest.mark.parametrize("name", WRITES)
-@pytest.mark.parametrize("is_sharded", [False, pytest.param(True, marks=pytest.mark.release)])
+@pytest.mark.parametrize("is_sharded", [False, pytest.param(True, marks=pytest.mark.slow)])
 @pytest.mark.slow
 def test_overlapping_attempts_have_one_effect_and_one_answer(name: str, is_sharded: bool) -> None:
     write, alone = WRITES[name], new_shop(is_sharded=is_sharded)
@@ -55,6 +55,7 @@ def test_generated_ids_of_a_sharded_collection_are_inserted_once() -> None:
     assert len(shop.find()) == 8
 
 
+@pytest.mark.rule(42)
 @pytest.mark.parametrize(
     "name",
     [

@@ -25,6 +25,7 @@ MALFORMED = [
 ]
 
 
+@pytest.mark.rule(79)
 def test_a_rename_into_another_database_waits_for_the_leases() -> None:
     shop = Shop()
     shop.insert({"_id": 1})

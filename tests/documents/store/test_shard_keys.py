@@ -190,6 +190,7 @@ def test_an_update_searches_once_although_its_commit_returns_no_versions() -> No
     assert shop.find()[0]["n"] == 5
 
 
+@pytest.mark.rule(86)
 @pytest.mark.parametrize("row_bytes", [20, 1_000])
 def test_a_lookup_by_id_follows_a_document_that_moves(row_bytes: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "ROW_BYTES", row_bytes)
@@ -200,6 +201,7 @@ def test_a_lookup_by_id_follows_a_document_that_moves(row_bytes: int, monkeypatc
         assert len(running.finish()) == 1
 
 
+@pytest.mark.rule(86)
 @pytest.mark.usefixtures("tiny_pages")
 @pytest.mark.parametrize("options", [{}, {"sort": {"_id": -1}}, {"sort": {"at": 1}}, {"filter": {"at": {"$gte": 0}}}])
 def test_a_cursor_meets_each_moving_document_once(options: Any) -> None:
@@ -236,6 +238,7 @@ def run_while_moving(shop: Shop, steps: Any, moves: int) -> Any:
             return end.value
 
 
+@pytest.mark.rule(86)
 @pytest.mark.parametrize("command", ["count", "update", "distinct", "skip"])
 def test_a_repeated_read_misses_no_moving_document(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MOMENT_ATTEMPTS", 2)
@@ -283,6 +286,7 @@ def test_update_many_and_index_builds_miss_no_moving_document(is_build: bool, ow
         assert is_build or [one["n"] for one in shop.find()] == [1] * 8
 
 
+@pytest.mark.rule(86)
 @pytest.mark.parametrize("is_timed", [False, True])
 def test_the_events_of_an_id_keep_their_order_across_buckets(is_timed: bool) -> None:
     shop = placed(key={"t": 1})

@@ -133,6 +133,7 @@ def test_a_long_insert_is_repeated_without_effect(monkeypatch: pytest.MonkeyPatc
         assert (reply["n"], [error["index"] for error in reply["writeErrors"]]) == (119, [119])
 
 
+@pytest.mark.rule(86)
 def test_an_insert_with_older_indexes_does_not_join() -> None:
     shop = placed(1)
     current = shop.new_client()
@@ -224,6 +225,7 @@ def test_two_writes_of_one_document_share_no_commit(removes: bool) -> None:
     assert is_valid(shop)
 
 
+@pytest.mark.rule(86)
 def test_two_updates_of_one_document_that_wait_behind_others_both_count() -> None:
     shop = placed(5)
     calls = [modify(shop.client, n, True, {"at": min(n, 4), "other": {"$ne": n}}, **ADD) for n in range(8)]

@@ -16,6 +16,8 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.errors import InvalidRequest
 from zkv.lab.loads.tenants.copy import Copy
 
+pytestmark = pytest.mark.rule(112, 114)
+
 PLANS = Namespace(APP, "plans")
 
 

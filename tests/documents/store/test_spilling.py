@@ -97,6 +97,7 @@ def make_small(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(limits, name, value)
 
 
+@pytest.mark.rule(44)
 @pytest.mark.parametrize("name", [*SPILLED, *JOINS])
 def test_spilled_results_are_equal(shop: Spilling, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     stages = (SPILLED | JOINS)[name]

@@ -28,6 +28,8 @@ from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.operations.restores import SavedRow, is_restored_last, restore_catalogue
 from zkv.documents.store.spreading.cut_requests import cut_collection
 
+pytestmark = pytest.mark.rule(65)
+
 BY_MAIL = [{"key": {"mail": 1}, "name": "by_mail", "unique": True}]
 CASELESS = {"collation": {"locale": "en", "strength": 2}}
 

@@ -9,6 +9,8 @@ from tests.documents.store.paused import Paused
 from tests.documents.store.shop import USERS, Shop
 from zkv.documents.errors import Code
 
+pytestmark = pytest.mark.rule(40)
+
 
 def setting(identity: int, spec: dict[str, Any] | None = None, **fields: Any) -> dict[str, Any]:
     return {"q": {"_id": identity, **(spec or {})}, "u": {"$set": fields}}

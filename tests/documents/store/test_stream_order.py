@@ -121,6 +121,7 @@ def mirror_of(found: list[dict[str, Any]]) -> Database:
     return {name: documents for name, documents in mirror.items() if documents}
 
 
+@pytest.mark.rule(65, cases=["no times-different clocks-3"])
 @pytest.mark.parametrize("seed", [*range(2), *[pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 12)]])
 @pytest.mark.parametrize(("shop", "clocks"), CLOCKS, indirect=True)
 @pytest.mark.usefixtures("clocks")
@@ -138,6 +139,7 @@ def test_the_events_of_a_database_build_its_mirror(shop: Shop, seed: int) -> Non
     assert mirror_of(interrupted(shop, token, "")) == expected
 
 
+@pytest.mark.rule(65, cases=["no times-different clocks-0"])
 @pytest.mark.parametrize("seed", [*range(2), *[pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 12)]])
 @pytest.mark.parametrize(("shop", "clocks"), CLOCKS, indirect=True)
 @pytest.mark.usefixtures("clocks")

@@ -21,6 +21,8 @@ from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.operations import tenant_drops
 from zkv.errors import NoSuchTenant, TooLarge
 
+pytestmark = pytest.mark.rule(105)
+
 ACME = Tenant(APP, "acme")
 NOTES = INVOICES._replace(collection="notes")
 NEIGHBOUR = next(name for name in map(str, range(1_000)) if tenants.partition_of(APP, name) == ACME.partition)

@@ -23,6 +23,8 @@ from zkv.documents.store.operations.tenant_drops import delete_remains, remove
 from zkv.documents.store.operations.tenant_restores import TenantRestore
 from zkv.errors import NoSuchTenant, NotPossible, TableExists
 
+pytestmark = pytest.mark.rule(107)
+
 ALL = {"q": {}, "limit": 0}
 NOTES = INVOICES._replace(collection="notes")
 NEWER = INVOICES._replace(collection="newer")

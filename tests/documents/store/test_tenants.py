@@ -26,6 +26,8 @@ from zkv.documents.store.operations.upkeep_duties import apps_with_tenants
 from zkv.documents.store.spreading import cut_requests
 from zkv.errors import NoSuchTenant
 
+pytestmark = pytest.mark.rule(101)
+
 ACME = INVOICES.database
 PLANS = Namespace(APP, "plans")
 SET = {"$set": {"paid": True}}

@@ -116,6 +116,7 @@ def test_an_unready_index_is_not_listed_and_not_used() -> None:
         running.finish()
 
 
+@pytest.mark.rule(43)
 def test_a_build_continues_where_it_was() -> None:
     for shop, _ in at_each_step(partial(filled, is_sharded=True), partial(build, [{"key": {"name": 1}}]), stride=7):
         expire_leases(shop)

@@ -50,6 +50,7 @@ class Kept(TenantShop):
         return [key for key in self.memory.keys if key.startswith(upkeep.prefix(PARTITION, kind))]
 
 
+@pytest.mark.rule(106)
 @BOTH
 @pytest.mark.parametrize("app", [APP, None], ids=["worker", "gateway"])
 def test_a_document_is_deleted_in_the_first_round_after_it_expires(namespace: Namespace, app: str | None) -> None:

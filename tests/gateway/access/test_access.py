@@ -21,6 +21,8 @@ from zkv.gateway.access.caller import Caller
 from zkv.gateway.access.logins import Login, LoginPostponed, Logins, TooManyFailures
 from zkv.server.audit import AuditLog
 
+pytestmark = pytest.mark.rule(49)
+
 WRITER = (Right.WRITE, "shop")
 
 
@@ -183,6 +185,7 @@ def test_audit_log_has_logins_refusals_and_administration(tmp_path: Path) -> Non
     ]
 
 
+@pytest.mark.rule(48)
 @pytest.mark.parametrize(
     ("outcome", "reason"),
     [

@@ -11,6 +11,8 @@ from zkv.gateway.redis.commands.all import COMMANDS
 from zkv.gateway.redis.engine.rights import Rights
 from zkv.gateway.redis.protocol.replies import RedisError
 
+pytestmark = pytest.mark.rule(48)
+
 REASON = "the gateway serves no client: the coordinators have the users of another cluster"
 
 

@@ -39,6 +39,8 @@ from zkv.gateway.stopping import close_connections
 from zkv.net import machine
 from zkv.server.repeated_lines import RepeatedLines
 
+pytestmark = pytest.mark.rule(50)
+
 each_protocol = pytest.mark.parametrize("protocol", PROTOCOLS)
 
 
@@ -76,6 +78,7 @@ async def test_one_host_gets_half_of_the_connections(monkeypatch, protocol):
     assert gateway.connections.used_up() == {}
 
 
+@pytest.mark.rule(51)
 @each_protocol
 @in_loop
 async def test_a_long_pipeline_lets_other_connections_run(monkeypatch, protocol):

@@ -17,6 +17,8 @@ from zkv.gateway.dashboard.mongo_commands import MongoCommands
 from zkv.gateway.dashboard.sources import Edit
 from zkv.gateway.http import limits
 
+pytestmark = pytest.mark.rule(40)
+
 
 class People(Secured):
     user, source = "writer", "shop.people"

@@ -20,6 +20,8 @@ from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.engine.error_replies import error_reply
 from zkv.gateway.redis.server.service import RedisServer
 
+pytestmark = pytest.mark.rule(40)
+
 RULES = rules_of(writer=(Right.WRITE, "redis-0"), reader=(Right.READ, "redis-0"))
 
 

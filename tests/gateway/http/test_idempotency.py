@@ -12,7 +12,7 @@ from tests.gateway.http.requests import ask
 from zkv.gateway.http.idempotency_keys import REQUESTS_TABLE
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 
 ROUNDS = 4
 REQUESTS = 24  # of a round, all at the same time

@@ -119,6 +119,7 @@ async def _waiting(gateway: MemoryGateway, access: Access, line: str, **headers:
     return connection
 
 
+@pytest.mark.rule(46)
 @pytest.mark.parametrize(("end", "status"), [(_remove_user, 401), (_revoke, 403), (_expire_token, 401)])
 def test_rights_are_asked_again_after_a_wait_and_in_a_stream(end: Callable[[Access], None], status: int) -> None:
     async def run(line: str, **headers: str) -> bytes:
@@ -253,6 +254,7 @@ def _random_request(rng: Random) -> tuple[str, bytes, list[str]]:
     return line, body.encode(), rng.choices(_HEADERS, k=rng.choice((0, 1, 1, 2)))
 
 
+@pytest.mark.rule(45, cases=["grant0-possible0"])
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("grant", "possible"),

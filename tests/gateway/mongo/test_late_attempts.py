@@ -24,6 +24,8 @@ from zkv.gateway.mongo.frames import parse_request
 from zkv.gateway.mongo.owners_and_user_shares import owner_of
 from zkv.net import machine
 
+pytestmark = pytest.mark.rule(42)
+
 NUMBER = {"lsid": SESSION, "txnNumber": Int64(1)}
 PEOPLE = Namespace("shop", "people")
 PAY: Document = {"update": "people", "updates": [{"q": {"_id": 1}, "u": {"$inc": {"money": 1}}}], **NUMBER}

@@ -161,6 +161,7 @@ def inserted_ids(reply: Document) -> list[Any]:
     return [event["documentKey"]["_id"] for event in reply["cursor"]["firstBatch"] if "documentKey" in event]
 
 
+@pytest.mark.rule(45, cases=["True-old_renames1"])
 @pytest.mark.parametrize("old_renames", [{0}, {1}, {2}, {0, 1}, {1, 2}, {0, 1, 2}])
 @pytest.mark.parametrize("is_dropped", [False, True])
 @pytest.mark.slow
@@ -209,6 +210,7 @@ def test_a_stream_is_resumed_before_other_changes_of_its_collection(
     assert sorted(inserted_ids(secured.ok("reader", resumed(token_of(opened))))) == list(range(10))
 
 
+@pytest.mark.rule(46)
 def test_a_cursor_needs_the_rights_to_all_its_collections_again(secured: Secured) -> None:
     secured.insert("shop.people", {})
     secured.insert("shop.orders", {}, {})
@@ -281,6 +283,7 @@ def random_frame(source: random.Random) -> bytes:
     return frame((len(elements) + 4).to_bytes(4, "little") + elements)
 
 
+@pytest.mark.rule(45, cases=["none"])
 @pytest.mark.slow
 @pytest.mark.parametrize("user", ["", "none", "browser"])
 def test_no_command_reaches_rows_beyond_the_grant(secured: Secured, user: str) -> None:

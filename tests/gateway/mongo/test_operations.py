@@ -22,6 +22,7 @@ from zkv.gateway.mongo.raw_replies import RawDocument
 ADMIN = {"$db": "admin"}
 
 
+@pytest.mark.rule(47)
 @pytest.mark.parametrize(
     ("user", "sees", "kills"),
     [("writer", True, True), ("admin", True, True), ("guest", True, False), ("table", False, False)],

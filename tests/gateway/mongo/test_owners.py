@@ -18,6 +18,8 @@ from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.transactions.transaction import commit_again
 from zkv.gateway.mongo import limits
 
+pytestmark = pytest.mark.rule(47)
+
 FIND = {"find": "people", "batchSize": 1, "lsid": SESSION}
 NUMBER = {"lsid": SESSION, "txnNumber": Int64(5)}
 WITHIN = {**NUMBER, "autocommit": False}
@@ -82,6 +84,7 @@ def test_each_user_has_its_own_results_of_retryable_writes(secured: Secured) -> 
     assert increment("database", 9, 0) == 2
 
 
+@pytest.mark.rule(42)
 @pytest.mark.parametrize("gateway", [0, 1])
 def test_a_repetition_with_a_new_password_gets_the_first_outcome(secured: Secured, gateway: int) -> None:
     secured.ok("writer", INCREMENT)

@@ -10,7 +10,7 @@ from pymongo.errors import OperationFailure
 from zkv.documents.errors import Code
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(scope="module")

@@ -44,6 +44,7 @@ def test_roles_become_rights(secured: Secured, roles: list[object], wanted: str)
     assert sorted(user["roles"], key=str) == sorted(named, key=str)
 
 
+@pytest.mark.rule(45)
 @pytest.mark.parametrize(
     "fields",
     [

@@ -11,6 +11,8 @@ from zkv.core.access.rules import Right
 from zkv.documents.errors import Code
 from zkv.net import machine
 
+pytestmark = pytest.mark.rule(45)
+
 PUBLIC = {"create": "public", "viewOn": "secrets", "pipeline": [{"$unset": "pin"}]}
 JOIN = {"from": "secrets", "localField": "_id", "foreignField": "_id", "as": "x"}
 GRAPH = {"from": "secrets", "startWith": "$_id", "connectFromField": "_id", "connectToField": "_id", "as": "x"}

@@ -11,7 +11,7 @@ from zkv.gateway.redis.server.service import RedisService
 from zkv.gateway.service import Listener
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture(scope="module")
@@ -63,6 +63,7 @@ async def databases(client):
     return {int(one.name[6:]) for one in (await client.shard_map()).tables if one.name[6:].isdigit()}
 
 
+@pytest.mark.rule(41, cases=["alone"])
 @pytest.mark.parametrize(
     ("database", "commands"),
     [

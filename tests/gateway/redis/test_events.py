@@ -52,6 +52,7 @@ def test_a_gateway_that_does_not_know_the_setting_stores_all_events(redis, rows,
     assert not rows.events.allows_shortcut_writes()
 
 
+@pytest.mark.rule(67)
 @pytest.mark.parametrize(("command", "later"), [("GET a", []), ("INCR a", ["0/a:incrby"])])
 def test_a_key_that_expires_by_the_clock_of_the_gateway(redis, rows, clock, command, later):
     redis("SET", "a", 1, "EX", 1)
@@ -104,7 +105,7 @@ def test_a_subscriber_gets_only_keys_of_its_rights_and_its_slots(rows, loop):
 
 
 @pytest.mark.cluster
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_pattern_creates_no_table_and_gets_the_first_event_of_a_database(clients, zkv_cluster):
     one, other = clients
     assert one("CONFIG", "SET", "notify-keyspace-events", "K$") == b"OK"
@@ -119,7 +120,7 @@ def test_a_pattern_creates_no_table_and_gets_the_first_event_of_a_database(clien
 
 
 @pytest.mark.cluster
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_table_that_is_dropped_before_the_next_look_ends_the_wait(zkv_cluster):
     async def wait():
         async with AsyncClient(zkv_cluster.address, timeout_s=60) as client, asyncio.timeout(60):
@@ -133,7 +134,7 @@ def test_a_table_that_is_dropped_before_the_next_look_ends_the_wait(zkv_cluster)
 
 
 @pytest.mark.cluster
-@pytest.mark.release
+@pytest.mark.slow
 def test_subscribers_get_the_events_of_all_gateways(clients):
     one, other = clients
     assert one("CONFIG", "SET", "notify-keyspace-events", "Em").startswith("ERR CONFIG SET failed")

@@ -22,6 +22,8 @@ from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.protocol import limits
 from zkv.moving.redis.comparison import difference
 
+pytestmark = pytest.mark.rule(72)
+
 HEAD = RowAddress(0, r.metadata_key(b"h"))
 NAMES = [f"f{number:03}" for number in range(120)]
 KEPT = [name.encode() for name in NAMES[::4]]

@@ -55,6 +55,7 @@ def random_command(rng, number):
     )
 
 
+@pytest.mark.rule(44, cases=["streamed"])
 @pytest.mark.slow
 @pytest.mark.usefixtures("clock")
 @pytest.mark.parametrize("member_bytes", [8_000_000, 256], ids=["loaded", "streamed"])

@@ -19,6 +19,8 @@ from zkv.gateway.redis.server.topology.modes import Address
 from zkv.gateway.redis.server.topology.sentinel_mode import SentinelMode
 from zkv.gateway.service import Listener
 
+pytestmark = pytest.mark.rule(69)
+
 NODES = [Address(name, 7000) for name in "abc"]
 LIBRARY = "#!lua name=one\nredis.register_function('one', function() return 1 end)"
 

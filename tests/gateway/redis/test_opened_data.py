@@ -132,6 +132,7 @@ def test_no_command_reaches_rows_beyond_the_grants(connect, rows, loop, user, re
     assert (0 in rows.read, 0 in rows.changed) == (0 in readable, 0 in writable)
 
 
+@pytest.mark.rule(45, cases=["stranger"])
 @pytest.mark.slow
 @pytest.mark.parametrize("user", ["stranger", "reader"])
 def test_a_wrong_declaration_gives_no_right(connect, rows, loop, monkeypatch, user):
@@ -167,6 +168,7 @@ def test_info_counts_keys_only_for_readers(connect):
     assert b"db0:" not in connect("stranger")("INFO")
 
 
+@pytest.mark.rule(46)
 @pytest.mark.parametrize(
     "words", ["GET string", "INCR counter", "KEYS *", "SCAN 0", "DBSIZE", "WATCH string", "LPOP list"]
 )

@@ -126,7 +126,7 @@ IDS = "local ids = redis.call('XRANGE', KEYS[1], '-', '+') for i, one in ipairs(
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("tiny")
-@pytest.mark.parametrize("seed", [1, *[pytest.param(seed, marks=pytest.mark.release) for seed in range(2, 8)]])
+@pytest.mark.parametrize("seed", [1, *[pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 8)]])
 @pytest.mark.parametrize(("change", "kind"), [(change_list, list), (change_sorted_set, dict), (change_stream, list)])
 def test_a_collection_equals_its_model(redis, remote, rows, loop, monkeypatch, change, kind, seed):
     """At first it is stored as release 0.2.0 does."""

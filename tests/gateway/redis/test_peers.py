@@ -21,6 +21,8 @@ from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.service import RedisServer
 from zkv.limits import VALUE_BYTES_MAX
 
+pytestmark = pytest.mark.rule(44)
+
 
 class Table:
     """The table of the channels, with the methods of a client. `error`: of each request.

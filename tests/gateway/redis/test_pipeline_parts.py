@@ -61,6 +61,7 @@ def failing(**errors):
     return ShortcutClient(lambda commit: next((errors[key] for key in names_in(commit) if key in errors), None))
 
 
+@pytest.mark.rule(44)
 @pytest.mark.parametrize(
     ("mode", "starts", "commits"),
     [
@@ -77,6 +78,7 @@ def test_mode_decides_on_the_commits(mode, starts, commits):
     assert [*map(names_in, client.requests)] == commits
 
 
+@pytest.mark.rule(44)
 def test_hash_tag_in_two_shards_is_one_commit():
     client = ShortcutClient()
     run("SET {a}1 x|SET b x|SET {a}2 x", client, starts=(*STARTS, metadata_key(b"{a}2")))
@@ -89,6 +91,7 @@ def test_transaction_is_not_divided():
     assert (replies[-1], client.requests) == (["OK", "OK"], [])
 
 
+@pytest.mark.rule(40)
 @pytest.mark.parametrize(
     ("errors", "of_a", "of_b"),
     [

@@ -69,6 +69,7 @@ def test_a_known_key_is_not_loaded_before_a_write(redis, rows):
     assert rows.loads == loads + 1
 
 
+@pytest.mark.rule(40)
 def test_a_string_that_was_loaded_without_its_content_is_loaded_again_for_a_write(redis, remote):
     remote("SET", "a", "old")
     for command in ("MULTI", "EXISTS a", "DEL b"):

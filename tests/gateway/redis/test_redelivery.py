@@ -70,6 +70,7 @@ def pop_after(clock, seconds, worker, command="BRPOP other jobs 0.001"):
     return worker()(command)
 
 
+@pytest.mark.rule(71)
 def test_an_element_returns_if_its_connection_ends_without_further_input(worker, redis, clock):
     redis("LPUSH", "jobs", "a")
     first = worker()

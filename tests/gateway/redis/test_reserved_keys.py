@@ -9,6 +9,8 @@ from zkv.gateway.redis.model.row_store import RowAddress
 from zkv.gateway.redis.model.rows import is_metadata, metadata_key
 from zkv.gateway.redis.protocol import limits
 
+pytestmark = pytest.mark.rule(74)
+
 COPY = "return redis.call('INCRBY', KEYS[1], redis.call('GET', 'price'))"
 PRICE, TOTAL = RowAddress(0, metadata_key(b"price")), RowAddress(0, metadata_key(b"total"))
 

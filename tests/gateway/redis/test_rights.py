@@ -45,6 +45,7 @@ def refusal(name: str, user: str) -> str:
     return ""
 
 
+@pytest.mark.rule(45)
 @pytest.mark.parametrize("name", sorted(COMMANDS))
 def test_each_command_needs_a_right(name: str) -> None:
     assert refusal(name, "") == ("" if name in ("auth", "hello", "quit", "reset") else "NOAUTH")

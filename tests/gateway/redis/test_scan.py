@@ -85,6 +85,7 @@ def test_a_pass_that_deletes_its_keys_continues_after_each_restart(redis, ask, r
     assert max(map(len, found)) <= PAGE_MAX
 
 
+@pytest.mark.rule(44)
 @pytest.mark.parametrize("keys", [600, 6_000])
 def test_a_pass_ends_although_the_key_of_each_cursor_is_gone(redis, restart, keys):
     left = {f"{{mail}}:{number}" for number in range(keys)}

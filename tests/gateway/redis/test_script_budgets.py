@@ -31,7 +31,7 @@ on_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc, or a
 
 
 def slow(*values):
-    return pytest.param(*values, marks=pytest.mark.release)
+    return pytest.param(*values, marks=pytest.mark.slow)
 
 
 @pytest.fixture
@@ -98,6 +98,7 @@ def has_ended(pid):
 # Time and memory -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.rule(51, cases=["return string.find(string.rep('a', 300), '.-.-.-.-.-.-.-b')"])
 @pytest.mark.parametrize(
     "script",
     [

@@ -117,6 +117,7 @@ def test_set_repl_is_accepted_and_the_write_is_stored(redis, remote):
     assert remote("GET", "a") == b"1"
 
 
+@pytest.mark.rule(47)
 def test_the_variables_of_a_library_belong_to_the_caller(users):
     users["app"]("FUNCTION", "LOAD", COUNTER)
     assert [users[name]("FCALL_RO", "count", 0) for name in ("reader", "reader", "app", "reader")] == [1, 2, 1, 3]

@@ -6,6 +6,8 @@ from lupa import lua51
 from zkv.gateway.redis.commands.scripts.unused_results import statement_lines
 from zkv.gateway.redis.protocol import limits
 
+pytestmark = pytest.mark.rule(51)
+
 INCR = "redis.call('INCR', 'n')"
 WRONG = "redis.call('LPOP', 'n')"
 

@@ -67,6 +67,7 @@ def test_transactions_that_share_commits_equal_single_ones(loop, monkeypatch, se
         assert repr(queued(shared, loop, moved)("EXEC")) == repr(queued(single, loop, moved)("EXEC"))
 
 
+@pytest.mark.rule(40)
 def test_a_transaction_gets_the_content_of_a_string_in_a_commit_with_others_that_need_none(server, remote, loop):
     remote("SET", "a", "old")
     clients = [queued(server, loop, ["DEL b", step]) for step in ("EXISTS a", "EXISTS a", "APPEND a er")]

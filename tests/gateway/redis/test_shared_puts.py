@@ -3,6 +3,7 @@
 import asyncio
 
 import hiredis
+import pytest
 
 from tests.gateway.redis.memory_rows import MemoryRows
 from tests.gateway.redis.shortcut_client import ShortcutClient
@@ -72,6 +73,7 @@ def test_two_groups_of_many_callers_become_one():
     asyncio.run(run())
 
 
+@pytest.mark.rule(40)
 def test_only_the_last_put_of_a_key_gets_its_version():
     async def run():
         puts = Puts()

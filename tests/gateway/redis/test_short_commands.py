@@ -149,6 +149,7 @@ def test_increments_of_many_connections_share_commits(gateway, rows, loop):
     assert (len(gateway.requests), rows.commits) == (1, 3)
 
 
+@pytest.mark.rule(40)
 @pytest.mark.parametrize("command", ["SET a 2", "SET a 2 EX 5", "INCR a"])
 @pytest.mark.parametrize(
     ("error", "code", "value"),

@@ -80,6 +80,7 @@ def test_a_small_commit_is_one_batch_on_the_short_path(scene):
     assert (scene.redis(MOVE), scene.short, scene.lists()) == ("2", [4], MOVED)
 
 
+@pytest.mark.rule(12, cases=["reply lost"])
 @pytest.mark.parametrize("loses_request", [False, True], ids=["reply lost", "request lost"])
 def test_a_new_leader_applies_the_batch_once(scene, loses_request, monkeypatch):
     monkeypatch.setattr(limits, "REQUEST_S", 20.0)

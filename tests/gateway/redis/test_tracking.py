@@ -158,6 +158,7 @@ def test_a_pipeline_that_is_committed_in_parts_is_tracked(gateway, rows, monkeyp
     assert client.messages() == [invalidation("a"), invalidation("c")]
 
 
+@pytest.mark.rule(73)
 def test_an_own_write_is_invalidated_with_its_reply(gateway):
     client = gateway.tracking()
     client("GET a")
@@ -366,7 +367,7 @@ def seconds_until(condition):
 
 
 @pytest.mark.cluster
-@pytest.mark.release
+@pytest.mark.slow
 def test_the_cache_of_redis_py_follows_another_gateway(tmp_path, monkeypatch):
     monkeypatch.setattr("redis.connection.HIREDIS_AVAILABLE", False, raising=False)  # the cache of 5.3 fails with it
     options = {"protocol": 3, "cache_config": CacheConfig(), "parser_class": _RESP3Parser}

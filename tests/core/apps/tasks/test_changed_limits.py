@@ -6,6 +6,8 @@ from tests.core.apps.tasks.task_site import DONE, TaskSite
 from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.apps.tasks.options import task_options
 
+pytestmark = pytest.mark.rule(91)
+
 FREE = task_options("apply")
 SERIAL = task_options("apply", concurrency=1)
 DAILY = task_options("apply", rate="1/d")

@@ -17,6 +17,8 @@ from zkv.core.formats import apps
 from zkv.core.formats.tasks import WHEN
 from zkv.core.shard.commands import Delete, Put
 
+pytestmark = pytest.mark.rule(90)
+
 MAIL = task_options("mail")
 SERIAL = task_options("serial", concurrency=1)
 DAY_MS = 86_400_000

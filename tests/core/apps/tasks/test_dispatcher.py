@@ -80,6 +80,7 @@ def test_unknown_task_waits_for_a_worker_that_knows_it(site: TaskSite) -> None:
     assert {job.record.attempts for _, job in site.runs} == {1}
 
 
+@pytest.mark.rule(80)
 def test_only_the_last_claim_can_finish_a_job(site: TaskSite) -> None:
     site.enqueue(MAIL)
     stalled, other = site.dispatcher(MAIL, lease_s=0.5), site.dispatcher(MAIL)

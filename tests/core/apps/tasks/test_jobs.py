@@ -12,6 +12,7 @@ MAIL = task_options("mail", result_ttl_s=1)
 SERIAL = task_options("serial", concurrency=1)
 
 
+@pytest.mark.rule(83)
 def test_id_is_taken_until_the_result_expires(site: TaskSite) -> None:
     jobs, dispatcher = site.jobs(MAIL), site.dispatcher(MAIL)
 
@@ -59,6 +60,7 @@ def test_duplicate_in_a_transaction_leaves_its_other_writes(site: TaskSite) -> N
     assert site.values() == [0, 1]
 
 
+@pytest.mark.rule(83)
 @pytest.mark.parametrize(
     ("ending", "status"),
     [
@@ -89,6 +91,7 @@ def test_data_and_result_can_be_large_values(site: TaskSite) -> None:
     assert site.do(site.jobs(task).wait(job_id, 20)).result == data
 
 
+@pytest.mark.rule(83)
 @pytest.mark.parametrize("task", [MAIL, SERIAL], ids=["ready", "in a subqueue"])
 @pytest.mark.parametrize("delay_s", [0, 3_600])
 def test_cancelled_job_never_runs_and_frees_its_id(site: TaskSite, task, delay_s: int) -> None:

@@ -8,6 +8,8 @@ from tests.core.apps.tasks.task_site import DONE, TaskSite
 from zkv.core.apps.queues.dispatcher import Dispatcher
 from zkv.core.apps.tasks.options import task_options
 
+pytestmark = pytest.mark.rule(80)
+
 MAIL = task_options("mail")
 
 

@@ -120,6 +120,7 @@ def test_transaction_replaces_a_job_unless_it_has_started(site: TaskSite, task, 
         site.do(late.run_commit())
 
 
+@pytest.mark.rule(93)
 def test_pause_stops_the_claim_of_a_job_that_was_read_ahead(site: TaskSite) -> None:
     site.enqueue(MAIL, 4)
     dispatcher = site.dispatcher(MAIL)

@@ -3,6 +3,8 @@
 from collections import Counter
 from functools import partial
 
+import pytest
+
 import zkv
 from tests.core.apps.tasks.task_site import TaskSite
 from tests.documents.store.application import Application
@@ -11,6 +13,7 @@ from zkv.core.apps.tasks.options import task_options
 SHIP = task_options("ship", concurrency=20)
 
 
+@pytest.mark.rule(74)
 def test_other_jobs_of_a_limited_task_commit_during_a_repetition(site: TaskSite) -> None:
     app, attempts = Application(site), Counter()
     app.shop.orders.insert_many([{"_id": number} for number in range(3)])

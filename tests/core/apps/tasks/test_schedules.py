@@ -24,6 +24,7 @@ def seconds_during(site: TaskSite, time_ms: int) -> list[int]:
     return [job.record.ready_ms // 1_000 for _, job in site.runs]
 
 
+@pytest.mark.rule(82)
 def test_each_tick_has_one_job_whatever_the_clocks_of_the_workers(site: TaskSite) -> None:
     for ahead_ms in (10**10, 0, 0, -(10**10), 60_000):
         site.work(site.dispatcher(EACH, ahead_ms=ahead_ms))
@@ -42,6 +43,7 @@ def test_missed_ticks_make_one_job(site: TaskSite) -> None:
     assert (job.data, tick_in(job.record.nonce)) == (b"", site.wall_ms() // 2_000 * 2_000)
 
 
+@pytest.mark.rule(92)
 @pytest.mark.parametrize("releases", [(EACH, LEAP_DAY), (LEAP_DAY, EACH, LEAP_DAY), (EACH, NEVER, EACH)])
 def test_changed_or_removed_expression_does_not_fire_later(site: TaskSite, releases: tuple) -> None:
     for task in releases:
@@ -85,6 +87,7 @@ def test_last_tick_of_an_outage(until_ms: int) -> None:
     assert last_tick_ms("* * * * *", "UTC", 0, until_ms) == until_ms // 60_000 * 60_000
 
 
+@pytest.mark.rule(82)
 def test_task_that_moves_to_another_queue_has_one_job_for_each_tick(site: TaskSite) -> None:
     old, _ = (site.work(site.dispatcher(task)) for task in (EACH, EACH._replace(queue="other")))
     seconds = seconds_during(site, 3_500 - site.wall_ms() % 1_000)
@@ -101,6 +104,7 @@ def test_tick_that_is_missed_during_a_move_runs_in_the_new_queue(site: TaskSite)
     assert len(site.claim(old)) == len(site.claim(new)) == 1
 
 
+@pytest.mark.rule(92)
 @pytest.mark.slow
 def test_old_expression_returns_only_after_the_last_new_worker(site: TaskSite) -> None:
     for task in (EVEN, ODD, EVEN):

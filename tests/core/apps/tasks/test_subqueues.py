@@ -11,6 +11,8 @@ from zkv.core.apps.queues.endings import Ending, Way
 from zkv.core.apps.tasks.options import task_options
 from zkv.core.client.steps import Steps
 
+pytestmark = pytest.mark.rule(81)
+
 SERIAL = task_options("serial", concurrency=1, backoff_s=0.1)
 PAIRS = task_options("pairs", concurrency=2)
 

@@ -27,6 +27,7 @@ def await_tick(site: TaskSite) -> None:
     site.pass_ms(4_100 - site.wall_ms() % 4_000)
 
 
+@pytest.mark.rule(104)
 def test_each_tenant_gets_one_job_although_workers_compete_and_are_killed(site: TaskSite) -> None:
     names = neighbours(site, 9)
     create(site, "copy", holds_jobs=True)

@@ -67,6 +67,7 @@ def test_a_cached_tenant_row_queues_no_job_for_a_dropped_id(site: TaskSite) -> N
     assert [(tasks.tenant_in(job.record.id), job.data) for job in claimed] == [(new_id, b"2")]
 
 
+@pytest.mark.rule(103)
 @pytest.mark.parametrize("task", [MAIL, SERIAL], ids=["ready", "subqueue"])
 def test_no_job_of_a_dropped_tenant_starts_or_is_listed(site: TaskSite, task: TaskOptions) -> None:
     gone, stays = neighbours(site, 2)
@@ -270,6 +271,7 @@ def test_the_priority_of_queues_holds(site: TaskSite) -> None:
     assert [job.queue for _, job in site.runs] == 8 * ["urgent"] + 7 * ["default"]
 
 
+@pytest.mark.rule(93)
 @pytest.mark.parametrize("is_early", [True, False], ids=["before the first tenant", "later"])
 def test_a_pause_covers_the_tenants(site: TaskSite, is_early: bool) -> None:
     rows = TaskRows(site.name, "default")

@@ -20,6 +20,8 @@ from zkv.core.formats import apps, tenants
 from zkv.core.formats.queues import QueueLayout
 from zkv.errors import Conflict, LeaseLost
 
+pytestmark = pytest.mark.rule(83)
+
 CREDIT = task_options("credit", unique="once", result_ttl_s=1)
 PUBLISH = task_options("publish", unique="waiting", max_attempts=2)
 SERIAL = task_options("serial", unique="waiting", concurrency=1)

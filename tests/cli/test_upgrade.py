@@ -17,7 +17,6 @@ from tests.monitoring.clusters import NODES, answers_of, gateway, state_with
 from zkv.cli import options
 from zkv.cli.cluster import status, upgrade_command
 from zkv.cli.main import run
-from zkv.core.client import admin
 from zkv.core.protocol.features import OLDEST_PROTOCOL
 from zkv.core.protocol.messages import AdminError
 from zkv.monitoring.cluster_state import ClusterState
@@ -69,15 +68,6 @@ def test_cluster_of_this_release_passes_the_check(scene: Scene) -> None:
     assert (code, "The upgrade is finished" in output) == (0, True)
     assert json.loads(scene.run("upgrade", "finish", "--json")[1]) == {"finished": True, "enabled": []}
     assert json.loads(scene.run("status", "--json")[1])["upgrade"] is None
-
-
-def test_an_upgraded_cluster_has_old_clients_until_the_command(scene: Scene) -> None:
-    scene.fake.state.protocol = OLDEST_PROTOCOL
-    scene.fake.run_until(lambda: scene.fake.state.protocol > OLDEST_PROTOCOL)
-    with pytest.raises(zkv.NotPossible, match="not finished"):
-        scene.ask(admin.require_new_clients())
-    enabled = [json.loads(scene.run("upgrade", "finish", "--json")[1])["enabled"] for _ in range(2)]
-    assert enabled == [["ranked text indexes"], []]
 
 
 def test_older_processes_are_named(scene: Scene) -> None:

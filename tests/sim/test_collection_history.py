@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.core.node.old_history import history_without_tenants
 from tests.sim.followed_tenants import PARTITION, FollowedTenants, collection, document, feed_of
 from zkv import limits
 from zkv.core.client import admin
@@ -14,10 +15,8 @@ from zkv.core.formats import apps, tenants
 from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.node.changefeeds import history_indexes
 from zkv.core.node.changefeeds.change_reads import ChangeReads
-from zkv.core.node.changefeeds.history_options import HistoryOptions
-from zkv.core.protocol.features import COLLECTION_HISTORY
 from zkv.core.shard.changefeed import history, page
-from zkv.errors import HistoryGone, Timeout, Unavailable
+from zkv.errors import HistoryGone
 
 pytestmark = pytest.mark.slow
 OWN, HISTORY_BYTES = 500, 40_000
@@ -209,21 +208,16 @@ def test_refresh_has_all_of_a_transaction_between_the_replies_of_two_shards(shop
     assert sorted(change.key for change in shop.complete(refresh())) == [document(0), document(OWN)]
 
 
-def test_tenants_are_refused_until_all_processes_know_the_new_entries(
-    monkeypatch: pytest.MonkeyPatch, shop: FollowedTenants
+def test_history_of_an_earlier_release_gets_the_changes_of_tenants_from_their_first_feed_on(
+    shop: FollowedTenants,
 ) -> None:
-    state, shared = shop.cluster.coordinator.core.state, b"0" * 16
-    with monkeypatch.context() as patch:
-        patch.setattr(HistoryOptions, "note_protocol", lambda *_: None)
-        for node in shop.cluster.nodes:
-            node.node.service.reads.changefeeds.options.knows_groups = False
+    shared = b"0" * 16
+    with history_without_tenants():
         shop.cursor_of(b"")
         shop.write([shared + b"/d0"])  # so the leader has all changes after the cursor in memory
         cursor = shop.cursor_of(b"")
         shop.write([document(OWN), shared + b"/d1"])
         assert shop.keys_after(shared, cursor) == [shared + b"/d1"]
-        with pytest.raises(Unavailable, match=f"need protocol {state.protocol} everywhere"):
-            shop.follower(collection(OWN))
         kept = shop.leader_of(shared)[1].history
         assert (kept.tenant_parts, kept.dropped_groups.is_kept) == ((), False)
     follower = shop.follower(collection(OWN))
@@ -235,30 +229,10 @@ def test_tenants_are_refused_until_all_processes_know_the_new_entries(
         shop.keys_after(collection(OWN), cursor)
 
 
-def test_feed_of_the_table_does_not_begin_without_tenants_before_a_coordinator_has_answered(
-    shop: FollowedTenants,
-) -> None:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(HistoryOptions, "note_protocol", lambda *_: None)
-        for node in shop.cluster.nodes:  # as after a restart
-            options = node.node.service.reads.changefeeds.options
-            options.knows_groups = options.knows_protocol = False
-        with pytest.raises(Timeout):
-            shop.cursor_of(b"")
+def test_feed_of_the_table_begins_with_tenants(shop: FollowedTenants) -> None:
     cursor = shop.cursor_of(b"")
     shop.write([document(OWN)])
     assert shop.keys_after(b"", cursor) == [document(OWN)]
-
-
-def test_client_sends_no_refresh_to_a_node_of_the_previous_protocol(shop: FollowedTenants, work: Counter[str]) -> None:
-    shop.write([document(OWN)])
-    for endpoint in shop.processes.program.process.router.endpoints.by_address.values():
-        endpoint.protocol = COLLECTION_HISTORY.since - 1
-    with pytest.raises(Unavailable, match="upgrade all coordinators and nodes"):
-        shop.follower(collection(OWN))
-    with pytest.raises(Unavailable, match=r"^watching .* upgrade all coordinators and nodes"):
-        shop.cursor_of(collection(OWN))
-    assert not work
 
 
 def test_shard_without_a_feed_has_no_index(shop: FollowedTenants) -> None:

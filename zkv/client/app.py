@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Self, Unpack, overload
 
 from zkv.client import runners
 from zkv.client.app_connections import AppConnection
-from zkv.client.arguments import Given, KeyFile, refusing_as_stored
+from zkv.client.arguments import Given, KeyFile
 from zkv.client.client import Client
 from zkv.client.lazy import AsyncLazyClient, LazyClient, addresses_of, connecting_like
 from zkv.client.memoize.memoized import Memoized, needs_options, result_codec
@@ -208,7 +208,6 @@ class App:
         times: "Times" = "exact",
         tag: str | None = None,
     ) -> "TypedCollection[T]": ...
-    @refusing_as_stored
     def collection[T](
         self,
         name: str,

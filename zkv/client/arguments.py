@@ -1,9 +1,8 @@
 """Checks the addresses, timeouts and options that callers pass."""
 
 import re
-from collections.abc import Callable, Iterable
-from functools import wraps
-from typing import Any, Final, cast
+from collections.abc import Iterable
+from typing import Final
 
 from zkv import limits
 from zkv.core.client.durations import Duration, seconds
@@ -60,22 +59,6 @@ def _address_error(address: str, reason: str, addresses: Iterable[str]) -> Inval
         if invalid_listen_address(completed) is None:
             return InvalidRequest(f"{what}: it has no {missing}", advice=f"add it, as in {completed}")
     return InvalidRequest(f"{what}: it {reason}")
-
-
-def refusing_as_stored[F: Callable[..., Any]](method: F) -> F:
-    """Let a method that opens a collection say what replaces `as_stored`. Only to delete it would change results."""
-
-    @wraps(method)
-    def checked(*args: Any, **options: Any) -> Any:
-        if "as_stored" in options:
-            advice = (
-                "remove it; if it was True, use `raw` for calls on the stored values, and give each unique index on one"
-                " optional field `nulls_distinct=False`, as the changelog shows under `as_stored`"
-            )
-            raise InvalidRequest("a collection has no option `as_stored`", advice=advice)
-        return method(*args, **options)
-
-    return cast(F, checked)
 
 
 def _strings(given: Iterable[str]) -> list[str]:

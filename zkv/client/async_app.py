@@ -9,7 +9,7 @@ from zkv.client import runners
 from zkv.client.aio import AsyncClient
 from zkv.client.app import START_WAIT_S, App
 from zkv.client.app_connections import AsyncAppConnection
-from zkv.client.arguments import Given, KeyFile, refusing_as_stored
+from zkv.client.arguments import Given, KeyFile
 from zkv.client.lazy import AsyncLazyClient, LazyClient, addresses_of, connecting_like
 from zkv.client.memoize.memoized import AsyncMemoized, needs_options, result_codec
 from zkv.client.memoize.per_tenant import AsyncPerTenantMemoized
@@ -161,7 +161,6 @@ class AsyncApp:
         times: "Times" = "exact",
         tag: str | None = None,
     ) -> "AsyncTypedCollection[T]": ...
-    @refusing_as_stored
     def collection[T](
         self,
         name: str,

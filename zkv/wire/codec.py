@@ -31,7 +31,6 @@ from zkv.core.protocol.quotas import (
     CountingUseReport,
     KnownQuotas,
     QuotaAnswer,
-    UpgradedUseReply,
     UseReply,
     UseReport,
     WeightedUseReply,
@@ -51,7 +50,7 @@ ToNode: TypeAlias = (
 )
 ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion | ClosedShards
 StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport | SpeedReport
-_QuotaReply = UseReply | UpgradedUseReply | WeightedUseReply
+_QuotaReply = UseReply | WeightedUseReply
 _QuotaReport = UseReport | CountingUseReport | KnownQuotas
 NodeFrame = m.Register | ReplicaReport | StatsReport | m.UnreachablePeers | PolicyAnswer | _QuotaReport | SettingsCopy
 GroupFrame = PeerFrame | CoordinatorHello | BootstrapGroup | RemovedFromGroup

@@ -13,7 +13,7 @@ from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.request import KeyRequest
 from zkv.core.client.shortcut import UNUSUAL
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
-from zkv.core.shard.commands import ReadGroup, Reason, Rejected, Values, WriteGroup
+from zkv.core.shard.commands import GetWithTtl, ReadGroup, Reason, Rejected, Values, WriteGroup
 from zkv.core.shard.grants.messages import (
     ALL_KEYS,
     CachedRead,
@@ -25,7 +25,6 @@ from zkv.core.shard.grants.messages import (
     WantsHits,
 )
 from zkv.core.shard.key_layout import LARGE_HEADER, pack_row, with_expiry
-from zkv.core.shard.large_values.read_groups import ReadHeaders, ReadHeadersWithTtl
 from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.ids import NodeId
 
@@ -111,7 +110,7 @@ def test_granted_rows_and_absent_keys_hit() -> None:
 def test_read_that_has_not_asked_the_cache_gets_no_grant() -> None:
     scene = Scene()
     scene.submit(op.get_entry(b"k"))
-    assert [type(group) for group in scene.sent] == [ReadHeadersWithTtl]
+    assert [type(group) for group in scene.sent] == [GetWithTtl]
 
 
 @pytest.mark.parametrize(("lease", "is_granted"), [(LEASE, False), (LEASE + 1, True)])
@@ -222,7 +221,7 @@ def test_often_written_key_is_read_without_a_grant_for_some_time() -> None:
     scene.fill()
     scene.turn(Invalidate(0, scene.shard, (b"k",)))
     read = scene.miss(op.get(b"k"))
-    assert type(read) is ReadHeaders
+    assert type(read) is ReadGroup
     scene.turn(Values(read.id, (ROW,)), after_ms=limits.CACHE_BYPASS_MS)
     assert type(scene.miss(op.get(b"k"))) is CachedRead
 
@@ -231,13 +230,13 @@ def test_shard_that_gives_no_lease_gets_plain_reads() -> None:
     scene = Scene()
     scene.fill(b"opens the lease")
     scene.turn(Renewed(scene.renewal().id, 0, 0))
-    assert type(scene.miss(op.get_entry(b"k"))) is ReadHeadersWithTtl
+    assert type(scene.miss(op.get_entry(b"k"))) is GetWithTtl
 
 
 def test_large_value_is_read_again_for_its_pieces() -> None:
     scene = Scene()
     assert scene.turn(Values(scene.miss(op.get(b"k")).id, (pack_row(3, b"", LARGE_HEADER),))) == []
-    assert type(scene.one(ReadGroup)) in (ReadHeaders, CachedRead)
+    assert type(scene.one(ReadGroup)) in (ReadGroup, CachedRead)
     assert scene.get() is MISS
 
 
@@ -248,7 +247,7 @@ def test_read_that_must_ask_for_a_header_asks_for_no_grant() -> None:
     scene.router.submit(request, object(), scene.now_ms + 60_000, scene.now_ms)
     shared = scene.miss(op.get(b"k"))
     assert scene.turn(Values(shared.id, (pack_row(3, b"", LARGE_HEADER),) * len(shared.keys))) == []
-    assert ReadHeaders in [type(group) for group in scene.sent]
+    assert ReadGroup in [type(group) for group in scene.sent]
 
 
 def test_cache_keeps_its_size_and_its_hot_row_and_releases_the_others() -> None:

@@ -7,8 +7,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.request import LINEARIZABLE, STAMPED, WITH_TTL
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
-from zkv.core.shard.commands import ReadGroup, Values
-from zkv.core.shard.large_values.read_groups import ReadHeaders, ReadHeadersWithTtl
+from zkv.core.shard.commands import GetWithTtl, ReadGroup, Values
 from zkv.core.shard.stamped_reads import StampedRead
 
 
@@ -20,9 +19,7 @@ class WithoutWelcomes(FakeCluster):
         return None if isinstance(reply, m.Welcome) and reply.role == "node" else reply
 
 
-@pytest.mark.parametrize(
-    ("level", "kind"), [(LINEARIZABLE, ReadHeaders), (WITH_TTL, ReadHeadersWithTtl), (STAMPED, StampedRead)]
-)
+@pytest.mark.parametrize(("level", "kind"), [(LINEARIZABLE, ReadGroup), (WITH_TTL, GetWithTtl), (STAMPED, StampedRead)])
 def test_first_read_has_its_final_form(level: int, kind: type) -> None:
     cluster, request = WithoutWelcomes(), ops.get("k")
     cluster.fault = lambda address, group: Values(group.id, (None,))

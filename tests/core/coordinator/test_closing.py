@@ -67,7 +67,7 @@ def test_the_drop_waits_for_a_commit_record_however_long_and_names_it() -> None:
     assert reply(cluster, create(0, "staging", nonce=5)).what == "table staging is being dropped"
     group.awaited = ()
     cluster.run_until(lambda: not cluster.shards_of("staging"))
-    assert (deletions(cluster), cluster.state.closed_tables) == ({m.DropClosedShard}, ())
+    assert (deletions(cluster), cluster.state.closed_tables) == ({m.DropShard}, ())
 
 
 def test_a_new_coordinator_continues_both_steps() -> None:

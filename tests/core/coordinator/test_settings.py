@@ -6,7 +6,7 @@ from msgspec import msgpack
 from tests.core.coordinator.fake_cluster import FakeCluster, serving_cluster
 from zkv.core.coordinator.recovery.kept_settings import copy_of_settings, with_settings
 from zkv.core.coordinator.state.changeset import Changeset
-from zkv.core.coordinator.state.state import CoordinatorState, Counters, MapCommand, decode_command, encode_command
+from zkv.core.coordinator.state.state import CoordinatorState, Counters, MapCommand, decode_command, encode
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.protocol.settings import SETTINGS, SetSettings, Setting
 from zkv.core.protocol.versions import PROTOCOL_VERSION
@@ -36,10 +36,9 @@ def test_each_setting_survives_a_restart_and_a_lost_map() -> None:
     assert isinstance(answer(cluster, wanted), AdminOk)
     first = MapCommand(MapDelta(1, 1, tuning=cluster.map.tuning), Counters(), cluster=5)
     recovered = CoordinatorState()
-    recovered.apply(decode_command(encode_command(with_settings(first, [copy_of_settings(cluster.state)]))))
+    recovered.apply(decode_command(encode(with_settings(first, [copy_of_settings(cluster.state)]))))
     for state in (cluster.state, CoordinatorState.load(cluster.rows), recovered):
         assert {name: state.setting(one) for name, one in SETTINGS.items()} == wanted
-        assert state.protocol_needed == PROTOCOL_VERSION
 
 
 @pytest.mark.usefixtures("new_setting")
@@ -60,6 +59,6 @@ def test_settings_with_own_fields_keep_their_rows_and_log_entries() -> None:
     command = changeset.command()
     assert command is not None
     scrub, election = [176, 2**20, 7], [178, 900, 900]
-    assert msgpack.decode(encode_command(command))[-4:] == [scrub, election, None, None]
+    assert msgpack.decode(encode(command))[-5:] == [scrub, election, None, None, None]
     rows = {b"cl": b"\1", b"cw": bytes(7) + b"\5", b"cx": msgpack.encode(scrub), b"ch": msgpack.encode(election)}
     assert rows.items() <= state.changes(command).items()

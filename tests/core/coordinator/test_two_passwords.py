@@ -18,7 +18,6 @@ from zkv.core.access.logins import Logins
 from zkv.core.access.rules import AccessRules
 from zkv.core.access.scram import ClientLogin, LoginRefused, make_verifier
 from zkv.core.client.users import requests
-from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import (
@@ -26,7 +25,6 @@ from zkv.core.protocol.access_messages import (
     PutUser,
     RetirePassword,
 )
-from zkv.core.protocol.features import RETIRED_PASSWORDS
 from zkv.errors import InvalidRequest
 from zkv.gateway.access import logins as gateway
 
@@ -158,10 +156,3 @@ def test_backup_restores_a_second_password_that_was_retired_since(cluster: FakeC
     client: Any = SimpleNamespace(ask=ask, access_rules=lambda: rules_of(cluster))
     restore_access(client, ArchivedAccess((saved,), ()), replace=True)
     assert rules_of(cluster).verifiers("ann") == (OLD, NEW)
-
-
-def test_retired_passwords_are_not_recorded_beside_an_older_release(cluster: FakeCluster) -> None:
-    cluster.state.protocol = RETIRED_PASSWORDS.since - 1
-    changeset = Changeset(cluster.state)
-    changeset.put_retired(b"digest", True)
-    assert changeset.command() is None

@@ -23,12 +23,13 @@ from tests.core.node.app_users import (
     name_row,
     range_reads,
 )
+from tests.core.node.old_history import history_without_tenants
 from tests.core.node.three_nodes import CLUSTER, NAMES
 from tests.core.node.users import POLICY, TOKEN, answer, reason_of
 from zkv.core.access.rules import AccessRules, Grant, Right, Role
 from zkv.core.formats import apps
 from zkv.core.formats.collection_ids import new_id
-from zkv.core.formats.documents import RECORDED_MOVE, RIGHTS_PROBE
+from zkv.core.formats.documents import RIGHTS_PROBE
 from zkv.core.node.app_rights import catalogue_index
 from zkv.core.node.app_rights.request_needs import GROUPS, OPERATIONS
 from zkv.core.protocol.access_messages import UserRequest
@@ -40,15 +41,15 @@ from zkv.core.shard.blocks import pack_block
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.changefeed.records import position_of
 from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges, ReadTimedChanges, Wanted
-from zkv.core.shard.commands import Delete, Increment, Put, PutIf, Reason
+from zkv.core.shard.commands import Delete, Increment, Put, Reason
 from zkv.core.shard.grants.messages import CachedRead
 from zkv.core.shard.grants.reservations import EndReservation, Reserve
-from zkv.core.shard.large_values.read_groups import ReadPiece
+from zkv.core.shard.large_values.piece_reads import ReadPiece
 from zkv.core.shard.read_views import messages as views
 from zkv.core.shard.read_views import spares
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.stamped_reads import StampedRead, StampedReserve
-from zkv.core.shard.transactions.records import CommitShard, Participant
+from zkv.core.shard.transactions.records import Participant
 from zkv.core.shard.waiting.messages import WaitForChange, WaitInLine
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.layout.keys import former_key, loss_key, name_key
@@ -272,38 +273,15 @@ def test_a_writer_cannot_delete_the_proof_of_a_move(followed: AppNodes, origin: 
     assert_history_begins_now(followed, moved, version)
 
 
-RENAME_NOTES = [
-    {"type": "gate", "names": [["bank", "a"], ["shop", "a"]]},
-    {"type": "rename", "ns": {"database": "bank"}, "fields": {"operationDescription": {"to": {"db": "shop"}}}},
-]
-
-
-@pytest.mark.parametrize("commit", [None, ELSEWHERE])
-@pytest.mark.parametrize("note", RENAME_NOTES, ids=["gate", "rename"])
-def test_each_root_refuses_a_move_without_a_lasting_proof(
-    nodes: AppNodes, note: dict[str, object], commit: CommitShard | None
-) -> None:
-    root = NEW + b"!7/"
-    part = (atomic.PutWithTtl(root + b"j", bson.encode(note), 60_000), PutIf(root + b"c", b"", 0))
-    (reply,) = nodes.answer(nodes.first, nodes.batch(*part, commit=commit))
-    assert reason_of(reply) is Reason.BAD_REQUEST
-    assert "upgrade this client or gateway" in repr(reply)
-    nodes.store(part[0])  # as a restore does
-    nodes.store(*part, atomic.CheckVersion(root + RECORDED_MOVE, 0), commit=commit)
-
-
 def test_changes_from_the_time_when_a_move_needed_no_proof_are_refused(nodes: AppNodes) -> None:
-    def tell_protocol(protocol: int) -> None:
-        for name in NAMES:
-            nodes.machines[name].node.from_coordinator(HeartbeatAck(0, True, 1_700_000_000_000, 0, protocol))
-
-    tell_protocol(9)
+    for name in NAMES:
+        nodes.machines[name].node.from_coordinator(HeartbeatAck(0, True, 1_700_000_000_000, 0))
     start = ReadTimedChanges(*HEAD, b"", b"", NEW, b"", 60_000, 0, 0)
-    nodes.answer(nodes.first, start)
-    nodes.store(name_row("bank", "moved", NEW), Put(NEW + b"/d2", b"secret"))
-    version = nodes.version_of(NEW + b"/d2")
-    nodes.store(Delete(name_key("bank", "moved")), name_row("shop", "moved", NEW))
-    tell_protocol(10)
+    with history_without_tenants():
+        nodes.answer(nodes.first, start)
+        nodes.store(name_row("bank", "moved", NEW), Put(NEW + b"/d2", b"secret"))
+        version = nodes.version_of(NEW + b"/d2")
+        nodes.store(Delete(name_key("bank", "moved")), name_row("shop", "moved", NEW))
     begun = nodes.reply_to(start)
     assert_history_begins_now(nodes, NEW, version)
     assert reason_of(nodes.reply_to(replace(start, position=begun.position))) is None
@@ -314,14 +292,6 @@ def test_a_rename_within_a_database_keeps_the_changes_readable(followed: AppNode
     record = Put(loss_key("shop", "old"), bson.encode({"heads": [NEW + b"/"], "at": 1, "renamed": 1}))
     followed.store(Delete(name_key("shop", "old")), name_row("shop", "new", NEW), record)
     assert history_reasons(followed, NEW, followed.version_of(NEW + b"/d2")) == {None}
-
-
-def test_an_answer_without_the_times_of_moves_opens_no_changes(followed: AppNodes) -> None:
-    followed.store(name_row("shop", "new", NEW), Put(NEW + b"/d2", b""))
-    followed.machines[followed.first].node.service.reads.changefeeds.options.knows_groups = False
-    feed = ReadTimedChanges(*HEAD, b"", b"", NEW, position_of(followed.version_of(NEW + b"/d2")), 1_000, 0, 0)
-    assert followed.permits(followed.read(NEW + b"/d2"))
-    assert reason_of(answer(followed, followed.first, feed)) is Reason.UNAVAILABLE
 
 
 def test_a_waiting_feed_gets_no_change_after_its_collection_has_left(followed: AppNodes) -> None:

@@ -8,7 +8,6 @@ import pytest
 from tests.core.node.requests import write
 from tests.core.node.three_nodes import SHARD, Trio
 from zkv.core.client.key_tallies import Tally, tally_of
-from zkv.core.protocol.features import KEY_TALLIES
 from zkv.core.shard.commands import Page, Put
 from zkv.core.shard.key_tallies import TallyKeys
 
@@ -36,7 +35,7 @@ def step(trio: Trio, span=(b"", b""), most=99, part=None, *, limit=99, reverse=F
     group = TallyKeys(9, SHARD, 1, 500, False, *span, b"", min(limit, most), reverse, most, part, False)
     (page,) = trio.answer(node or trio.leader(), group)
     assert isinstance(page, Page)
-    return tally_of(page.rows, page.resume if page.more else None, part)
+    return tally_of(page.rows, page.resume if page.more else None)
 
 
 def steps(trio: Trio, start: bytes, end: bytes, *, reverse: bool = False, **options) -> Iterator[Tally]:
@@ -92,11 +91,3 @@ def test_a_changed_row_changes_the_outcome() -> None:
     trio.answer(trio.leader(), write(100, Put(KEYS[0], b"")))
     after = step(trio)
     assert (after.passed, after.newest > before.newest) == (before.passed, True)
-
-
-@pytest.mark.parametrize(("protocol", "passed"), [(KEY_TALLIES.since, 9), (KEY_TALLIES.since - 1, 2)])
-def test_an_older_leader_is_forwarded_an_ordinary_scan(protocol: int, passed: int) -> None:
-    trio = filled()
-    trio.machines[trio.leader()].protocol = protocol
-    trio.answer(trio.leader(), write(100, Put(KEYS[0], STRING)))
-    assert step(trio, most=9, limit=2, node=trio.others(trio.leader())[0]).passed == passed

@@ -2,7 +2,6 @@
 
 from tests.core.node.shard_clocks import batch
 from tests.core.node.three_nodes import SHARD, Trio
-from zkv.core.protocol.features import SCANNED_TTLS
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Page, Put
 from zkv.core.shard.ttl_scan import NO_TTL, PageWithTtls, ScanWithTtls
@@ -24,12 +23,3 @@ def test_a_page_has_the_remaining_time_of_each_row() -> None:
     assert isinstance(first, PageWithTtls)
     assert ([row[0] for row in page.rows], page.ttls_ms[0], first.ttls_ms) == ([b"a", b"c"], NO_TTL, ())
     assert 58_000 < page.ttls_ms[1] <= 59_000
-
-
-def test_an_older_leader_is_forwarded_an_ordinary_scan() -> None:
-    trio = Trio()
-    leader = trio.leader()
-    trio.machines[leader].protocol = SCANNED_TTLS.since - 1
-    trio.answer(leader, batch(1, PutWithTtl(b"c", b"", 60_000)))
-    page = scan(trio, trio.others(leader)[0])
-    assert (type(page), len(page.rows)) == (Page, 1)

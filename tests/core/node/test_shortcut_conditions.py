@@ -18,9 +18,8 @@ from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import AppendReply, AppendRequest, LogItem
 from zkv.core.shard.atomic_batch import AtomicOperation, DeleteOnward, PutLarge, PutPiece, PutWithTtl
 from zkv.core.shard.changefeed.messages import ReadChanges
-from zkv.core.shard.commands import GetWithTtl, Increment, Put, Values, WriteGroup
+from zkv.core.shard.commands import GetWithTtl, Increment, Put, ReadGroup, Values, WriteGroup
 from zkv.core.shard.large_values.messages import LargeValue
-from zkv.core.shard.large_values.read_groups import ReadHeaders
 from zkv.core.shard.read_views.messages import PauseWrites, ResumeWrites
 from zkv.ids import NodeId, ReplicaId, ShardId
 from zkv.wire import codec
@@ -134,7 +133,7 @@ def test_read_takes_no_shortcut(case: str) -> None:
 
 
 def test_read_that_accepts_a_header_takes_a_shortcut() -> None:
-    assert settled()[1].turn(ReadHeaders(*structs.astuple(READ))) == "shortcut"
+    assert settled()[1].turn(ReadGroup(*structs.astuple(READ))) == "shortcut"
 
 
 def test_read_after_a_time_that_the_node_has_reached_takes_a_shortcut() -> None:

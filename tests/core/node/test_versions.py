@@ -3,12 +3,10 @@
 import pytest
 
 from tests.core.node.three_nodes import SHARD, Trio
-from zkv.core.node.write_admission import all_members_know
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.features import Feature
 from zkv.core.protocol.frames import PeerFrame
 from zkv.core.protocol.versions import PROTOCOL_VERSION
-from zkv.core.raft.messages import Member, VoteRequest
+from zkv.core.raft.messages import VoteRequest
 from zkv.ids import NodeId, ReplicaId
 
 TOO_NEW = PROTOCOL_VERSION + 2
@@ -44,32 +42,3 @@ def test_coordinator_one_version_apart_is_accepted(ahead: int, stopped: bool) ->
         if stopped
         else ""
     )
-
-
-NEW = Feature(PROTOCOL_VERSION, "a made-up entry")
-
-
-def leader_may_log(trio: Trio) -> bool:
-    node = trio.machines[trio.leader()].node
-    return all_members_know(NEW, node.host.hosted[SHARD].replica, node.links.protocol_of)
-
-
-@pytest.mark.parametrize("protocol", [PROTOCOL_VERSION - 1, PROTOCOL_VERSION])
-def test_new_entry_waits_for_an_older_member(protocol: int) -> None:
-    trio = Trio()
-    trio.machines[trio.others(trio.leader())[0]].protocol = protocol
-    trio.pass_ms(1_000, 25)
-    assert leader_may_log(trio) is (protocol == NEW.since)
-
-
-@pytest.mark.parametrize("is_applied", [False, True])
-def test_new_entry_waits_for_a_learner_of_unknown_version(is_applied: bool) -> None:
-    trio = Trio()
-    host = trio.machines[trio.leader()].node.host
-    trio.pass_ms(300)
-    assert leader_may_log(trio)
-    replica = host.activate(host.hosted[SHARD])
-    assert replica.propose_membership("learn", Member(ReplicaId(14), NodeId("n4"), 1), 1) is None
-    if is_applied:
-        trio.run(lambda: bool(replica.membership.learners))
-    assert not leader_may_log(trio)

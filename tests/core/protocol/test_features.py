@@ -12,7 +12,7 @@ from zkv.core.protocol.settings import SETTINGS
 from zkv.core.protocol.versions import PROTOCOL_VERSION, is_compatible
 
 TABLE = [value for value in vars(features).values() if isinstance(value, Feature)]
-TABLE += [setting.feature for setting in SETTINGS.values() if setting.since]
+TABLE += [Feature(setting.since, setting.text) for setting in SETTINGS.values() if setting.since]
 
 
 def bare_comparisons(source: str) -> list[int]:

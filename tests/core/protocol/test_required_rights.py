@@ -6,7 +6,6 @@ from typing import get_args
 
 import pytest
 from msgspec import structs
-from msgspec.structs import astuple
 
 from tests.core.shard.atomic_groups import atomic_group
 from zkv.core.access.rules import ALL_TABLES, AccessPolicy, AccessRules, Grant, Right, Role, User
@@ -26,12 +25,12 @@ from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_for
 from zkv.core.protocol.settings import SetSettings
-from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
+from zkv.core.protocol.spreading import CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
-from zkv.core.protocol.tenants import MayCreateTenants, TenantUseRequest
+from zkv.core.protocol.tenants import TenantUseRequest
 from zkv.core.protocol.upgrades import RequireNewClients
 from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutPiece
-from zkv.core.shard.changefeed.messages import BeginChanges, ReadChanges
+from zkv.core.shard.changefeed.messages import BeginChanges, ReadCauses, ReadChanges
 from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges, ReadTimedChanges
 from zkv.core.shard.commands import GetWithTtl, Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.garbage_scan import ScanGarbage
@@ -46,15 +45,7 @@ from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.key_tallies import TallyKeys, TallyPinned
-from zkv.core.shard.large_values.read_groups import (
-    ReadCauses,
-    ReadHeaderChanges,
-    ReadHeaders,
-    ReadHeadersWithTtl,
-    ReadPiece,
-    ScanHeaders,
-    SnapshotHeaders,
-)
+from zkv.core.shard.large_values.piece_reads import ReadPiece
 from zkv.core.shard.read_views import spares
 from zkv.core.shard.read_views.messages import (
     PauseWrites,
@@ -113,7 +104,6 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (RecoverCluster(1, 1, 1, (), ()), ADMINS),
     (m.LossRequest(1), ADMINS),
     (LoadRequest(1), ADMINS),
-    (a.RatesPolicyRequest(1), ADMINS),
     (a.LimitUser(1, "ann", 1, 1), ADMINS),
     (m.CreateTable(1, 1, "orders", Partitioner.HASH, 3, 0), TABLE_ADMINS),
     (m.DropTable(1, "orders"), TABLE_ADMINS),
@@ -130,10 +120,8 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (SetQuota(1, ("orders", "logs"), 5, None), ADMINS),
     (QuotaRequest(1), USERS),
     (SpreadRequest(1), USERS),
-    (MayCreateTenants(1), USERS),
     (RequireNewClients(1), USERS),
     (TenantUseRequest(1, "billing", b"a", b"b"), USERS),
-    (AllowSpreading(1), ADMINS),
     (m.ChangeNode(1, NODE, "drain"), ADMINS),
     (m.CancelOperator(1, 1), ADMINS),
     (RecordBackup(1, "full", 5), ADMINS),
@@ -181,20 +169,6 @@ GROUP_REQUESTS: list[tuple[Group, set[str]]] = [
     (spares.PageAfter(*GROUP, 1, NODE, spares.PinnedState(1, 1, 1), b""), READERS),
     (spares.ReleasePin(*GROUP, 1, NODE), READERS),
     (spares.KeepPieces(*GROUP, 1, NODE), READERS),
-]
-_WITH_HEADERS = {
-    ReadGroup: ReadHeaders,
-    GetWithTtl: ReadHeadersWithTtl,
-    ScanGroup: ScanHeaders,
-    ReadChanges: ReadHeaderChanges,
-    SnapshotPage: SnapshotHeaders,
-}
-GROUP_REQUESTS += [
-    (_WITH_HEADERS[type(group)](*astuple(group)), READERS)
-    for group, _ in GROUP_REQUESTS
-    if type(group) in _WITH_HEADERS
-]
-GROUP_REQUESTS += [
     (CountKeys(*GROUP, False, b"", b"", b"", 1, False), READERS),
     (ScanGarbage(*GROUP, False, b"", b"", b"", 1, False), READERS),
     (ScanKeys(*GROUP, False, b"", b"", b"", 1, False), READERS),

@@ -42,7 +42,6 @@ from zkv.core.client.transactions.snapshot_requests import (
     SnapshotRequest,
 )
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
-from zkv.core.protocol.upgrades import RequireNewClients
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,
     CheckRange,
@@ -64,7 +63,7 @@ from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.reading.transaction_scans import range_check
-from zkv.errors import NoSuchTable, NotPossible, SnapshotGone, ZkvError
+from zkv.errors import NoSuchTable, SnapshotGone, ZkvError
 
 T = TypeVar("T")
 REPLY = ReplyInfo(1, "memory")
@@ -94,8 +93,6 @@ def _read_directly(entries: list[SnapshotEntry], request: DirectRequest) -> Pinn
 
 class MemoryStore:
     """One range table. `before` is called with each request, and can raise a ZkvError or do other requests."""
-
-    has_old_clients = False
 
     def __init__(self) -> None:
         self.rows: dict[bytes, tuple[int, bytes]] = {}
@@ -209,10 +206,6 @@ class MemoryStore:
             return SpreadAnswer(0, True)
         if command is None:
             return SimpleNamespace(nodes=(), tables=(SimpleNamespace(table=1, name=TABLE),), shards=())
-        if isinstance(command, RequireNewClients):
-            if self.has_old_clients:
-                raise NotPossible("the upgrade is not finished")
-            return None
         self.has_table = True
         return None
 

@@ -1,17 +1,25 @@
 """Collections with a text index of either form, and searches in them."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
+import pytest
+
 from tests.documents.store.shop import USERS, Shop
+from zkv.documents.store.catalogue import index_library_versions
 from zkv.documents.store.catalogue.index_library_versions import is_ranked
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.text.search import BY_SCORE
 
 
-def set_old_clients(shop: Shop, *, may_write: bool) -> None:
-    """Begin or finish an upgrade."""
-    shop.memory.has_old_clients = may_write
+@contextmanager
+def plain_text_indexes() -> Iterator[None]:
+    """Give the text indexes that the block creates the plain form, as earlier releases have stored it."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(index_library_versions, "can_become_ranked", lambda _: False)
+        yield
 
 
 def forms(shop: Shop, namespace: Namespace = USERS) -> list[str]:

@@ -2,13 +2,14 @@
 
 import random
 from collections.abc import Iterator
+from contextlib import nullcontext
 from typing import Any
 
 import bson
 import pytest
 
 from tests.client.models.memory_database import database
-from tests.documents.store.searched import forms, set_old_clients, work_of_best
+from tests.documents.store.searched import forms, plain_text_indexes, work_of_best
 from tests.documents.store.shop import USERS, Shop, ids_of, shop_with
 from tests.documents.store.stepping import Running, all_of
 from zkv.documents.query import compile_filter
@@ -43,9 +44,9 @@ class Drawn:
         self.kinds = rng.choice([(1, 2), ("a", "A"), ("a", "b" * 600)])
         if shard_key := rng.choice([None, None, {"_id": "hashed"}, {"n": 1}]):
             shop.run(shop.client.shard_collection(USERS, shard_key))
-        set_old_clients(shop, may_write=seed % 4 == 0)
         specs = [{"key": self.key, "weights": {"t": rng.choice((1, 3))}}, *[{"key": {"m": 1}}][: rng.randrange(2)]]
-        shop.run(shop.client.create_indexes(USERS, specs))
+        with plain_text_indexes() if seed % 4 == 0 else nullcontext():
+            shop.run(shop.client.create_indexes(USERS, specs))
         self.options = next(one for one in shop.run(shop.client.list_indexes(USERS)) if "weights" in one)
         self.documents = {n: self.document(n) for n in range(rng.choice((8, 60)))}
         shop.insert(*self.documents.values())
@@ -125,7 +126,6 @@ def check_seed(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(clause_entries, "_GROWTH", rng.randint(1, 2))
     monkeypatch.setattr(ranked_source, "_GUESSES", rng.choice((0, 2, 30)))
     monkeypatch.setattr(limits, "BUILD_PAGE_ROWS", 10)
-    set_old_clients(shop, may_write=False)
     rebuild = Running(shop, shop.new_client().finish_builds())
     for _ in range(10):
         rebuild.advance(0 if rebuild.is_done else rng.randrange(8))

@@ -1,5 +1,6 @@
-"""A text index gets the ranked form only after an upgrade has ended, and serves in both forms."""
+"""A plain text index of an earlier release serves until it is rebuilt in the ranked form, and meanwhile."""
 
+from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any
 
@@ -7,7 +8,7 @@ import pytest
 
 import zkv
 from tests.client.models.memory_database import database
-from tests.documents.store.searched import forms, set_old_clients
+from tests.documents.store.searched import forms, plain_text_indexes
 from tests.documents.store.shop import USERS, Shop, ids_of
 from tests.documents.store.stepping import all_of, at_each_step, checked_content, keep_house, restore
 from tests.documents.store.tenant_shop import APP, INVOICES, TenantShop, invoices_of
@@ -29,17 +30,11 @@ NOTES = [{"_id": 1, "t": "happy shipping"}, {"_id": 2, "t": "ships"}, {"_id": 3,
 SHIP = {"$text": {"$search": "ship"}}
 
 
-def during_upgrade(**options: Any) -> Shop:
+def with_plain_index(**options: Any) -> Shop:
     shop = Shop()
-    set_old_clients(shop, may_write=True)
-    shop.run(shop.client.create_indexes(USERS, [TEXT | options]))
+    with plain_text_indexes():
+        shop.run(shop.client.create_indexes(USERS, [TEXT | options]))
     shop.insert(*NOTES)
-    return shop
-
-
-def after_upgrade(**options: Any) -> Shop:
-    shop = during_upgrade(**options)
-    set_old_clients(shop, may_write=False)
     return shop
 
 
@@ -47,18 +42,16 @@ def best(shop: Shop) -> list[list[int]]:
     return [ids_of(shop.find(filter, sort=BY_SCORE, limit=5)) for filter in (SHIP, search_filter("happy shipp"))]
 
 
-def test_an_index_stays_plain_while_old_clients_may_write() -> None:
-    shop = during_upgrade()
-    keep_house(shop)
+def test_the_upkeep_rebuilds_a_plain_index() -> None:
+    shop = with_plain_index()
     assert (forms(shop), best(shop)) == (["plain"], [[2, 1], [1]])
-    set_old_clients(shop, may_write=False)
     keep_house(shop)
     assert (forms(shop), best(shop)) == (["ranked"], [[2, 1], [1]])
     assert checked_content(shop)["users"][0] == ["t_text"]
 
 
 def test_writes_and_open_cursors_go_on_at_each_step_of_the_rebuild() -> None:
-    for shop, rebuild in at_each_step(after_upgrade, lambda shop: shop.new_client().finish_builds()):
+    for shop, rebuild in at_each_step(with_plain_index, lambda shop: shop.new_client().finish_builds()):
         assert "writeErrors" not in shop.insert({"_id": 4, "t": "happy shipper ship ship"})
         cursor = shop.run(shop.client.find(USERS, filter=SHIP))
         found = shop.run(cursor.next_batch(1))
@@ -69,7 +62,7 @@ def test_writes_and_open_cursors_go_on_at_each_step_of_the_rebuild() -> None:
 
 
 def test_a_slow_search_says_how_the_index_is_rebuilt() -> None:
-    shop, slow = during_upgrade(), list[SlowQuery]()
+    shop, slow = with_plain_index(), list[SlowQuery]()
     shop.insert(*[{"t": "tea"} for _ in range(READ_MIN)])
     shop.client = DocumentStore(lambda: shop.environment()._replace(report_slow=slow.append))
     assert ids_of(shop.find(search_filter("shipp"))) == [1]
@@ -77,7 +70,7 @@ def test_a_slow_search_says_how_the_index_is_rebuilt() -> None:
 
 
 def test_a_unique_index_keeps_its_rule() -> None:
-    shop = after_upgrade()
+    shop = with_plain_index()
     shop.run(shop.client.drop_indexes(USERS, "*"))
     shop.run(shop.client.delete(USERS, [{"q": {"_id": 2}, "limit": 1}]))
     shop.run(shop.client.create_indexes(USERS, [TEXT | {"unique": True}]))
@@ -87,7 +80,7 @@ def test_a_unique_index_keeps_its_rule() -> None:
 
 
 def test_a_failed_rebuild_leaves_the_plain_index(monkeypatch: pytest.MonkeyPatch) -> None:
-    shop = after_upgrade()
+    shop = with_plain_index()
     monkeypatch.setattr(limits, "INDEX_ENTRIES_MAX", 2)
     with pytest.raises(zkv.DocumentError, match="stays as it is"):
         keep_house(shop)
@@ -98,7 +91,7 @@ def test_a_failed_rebuild_leaves_the_plain_index(monkeypatch: pytest.MonkeyPatch
 
 @pytest.mark.parametrize("is_ranked", [False, True])
 def test_restored_rows_keep_their_form(is_ranked: bool) -> None:
-    shop, other = after_upgrade(), Shop()
+    shop, other = with_plain_index(), Shop()
     if is_ranked:
         keep_house(shop)
     other.insert({})
@@ -126,9 +119,9 @@ def test_a_transaction_ranks_its_own_writes() -> None:
 
 def test_a_tenant_gets_the_form_of_the_template() -> None:
     shop = TenantShop()
-    for name, may_write in (("acme", True), ("globex", False)):
-        set_old_clients(shop, may_write=may_write)
-        shop.run(replace_template(shop.client._state, Namespace(APP, "invoices"), Wanted([TEXT]), prune=False))
+    for name, form in (("acme", plain_text_indexes), ("globex", nullcontext)):
+        with form():
+            shop.run(replace_template(shop.client._state, Namespace(APP, "invoices"), Wanted([TEXT]), prune=False))
         shop.create(name)
         shop.run(shop.block(name)[1].insert(invoices_of(name), NOTES))
     assert (forms(shop, INVOICES), forms(shop, invoices_of("globex"))) == (["plain"], ["ranked"])
@@ -143,9 +136,9 @@ class Note:
 
 def test_a_migration_rebuilds_the_index() -> None:
     shop = Shop()
-    set_old_clients(shop, may_write=True)
-    notes = database(shop).collection("users", Note, indexes=[zkv.Index([("t", "text")])])
-    notes.insert_one(Note(1, "shipping"))
+    with plain_text_indexes():
+        notes = database(shop).collection("users", Note, indexes=[zkv.Index([("t", "text")])])
+        notes.insert_one(Note(1, "shipping"))
 
     def migrate(*, is_check: bool = False) -> tuple[list[str], list[str]]:
         declared, report = (
@@ -155,8 +148,6 @@ def test_a_migration_rebuilds_the_index() -> None:
         shop.run(CollectionRun(shop.client, USERS, declared, report).indexes(prune=False))
         return [step.what for step in report.steps], forms(shop)
 
-    assert migrate() == ([], ["plain"])
-    set_old_clients(shop, may_write=False)
     assert migrate(is_check=True) == (["rebuild the index t_text"], ["plain"])
     assert migrate() == (["rebuild the index t_text"], ["ranked"])
     assert migrate() == ([], ["ranked"])

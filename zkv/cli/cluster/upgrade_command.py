@@ -7,7 +7,6 @@ from zkv.cli import options as o
 from zkv.cli.cluster.status import load_whole_state
 from zkv.cli.render import print_json
 from zkv.core.client import admin
-from zkv.core.protocol.features import RANKED_TEXT
 from zkv.core.protocol.settings import OLD_CLIENTS
 from zkv.errors import NotPossible
 from zkv.monitoring.upgrade_release_checks import require_release
@@ -33,7 +32,7 @@ def finish(
             client.ask(admin.require_new_clients()).result()
         except NotPossible:
             client.ask(admin.set_settings({OLD_CLIENTS: False})).result()
-            enabled.append(RANKED_TEXT.text)
+            enabled.append("ranked text indexes")
     if as_json:
         print_json({"finished": True, "enabled": enabled})
     elif enabled:

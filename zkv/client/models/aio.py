@@ -4,7 +4,6 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Seque
 from functools import partial
 from typing import Any, Concatenate, Self, overload
 
-from zkv.client.arguments import refusing_as_stored
 from zkv.client.documents.aio import AsyncCollection, AsyncDocumentCursor, _by_id_first, _run, _within
 from zkv.client.documents.blocking import Scope, like, strict
 from zkv.client.documents.searches import AsyncSearchResults, with_text
@@ -191,7 +190,6 @@ class AsyncCollectionOpener(AsyncCollection):
     def __call__[M](
         self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact", tag: str | None = None
     ) -> AsyncTypedCollection[M]: ...
-    @refusing_as_stored
     def __call__[M](
         self,
         name: str,

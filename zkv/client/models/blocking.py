@@ -4,7 +4,6 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Concatenate, overload
 
-from zkv.client.arguments import refusing_as_stored
 from zkv.client.documents.blocking import Collection, DocumentCursor, Scope, _by_id_first, _run, _within, like, strict
 from zkv.client.documents.searches import SearchResults, with_text
 from zkv.client.documents.watchers import Watcher, checked_timeout
@@ -183,7 +182,6 @@ class CollectionOpener(Collection):
     def __call__[M](
         self, name: str, model: type[M], *, indexes: Indexes = (), times: Times = "exact", tag: str | None = None
     ) -> TypedCollection[M]: ...
-    @refusing_as_stored
     def __call__[M](
         self,
         name: str,

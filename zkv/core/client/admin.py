@@ -181,11 +181,9 @@ def spreading(name: str = "") -> AdminRequest[SpreadAnswer]:
     return AdminRequest(SpreadRequest(0, name))
 
 
-def require_new_clients(*, is_optional: bool = False) -> AdminRequest[None]:
+def require_new_clients() -> AdminRequest[None]:
     """Raise NotPossible while clients of the previous release may still write: until `zkv upgrade finish`."""
-    request: AdminRequest[None] = AdminRequest(RequireNewClients(0))
-    request.is_optional = is_optional
-    return request
+    return AdminRequest(RequireNewClients(0))
 
 
 def cut_group(name: str, at: Bytes) -> AdminRequest[None]:

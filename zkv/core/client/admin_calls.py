@@ -15,7 +15,6 @@ from zkv.core.client.retry_policy import DEADLINE_MARGIN_MS, NO_CLUSTER_ADVICE, 
 from zkv.core.client.state import ClientState
 from zkv.core.cluster_clock import DOWN
 from zkv.core.link_waits import connect_ms, wait_ms, within_timeout
-from zkv.core.protocol import features
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import (
     PolicyAnswer,
@@ -23,7 +22,6 @@ from zkv.core.protocol.access_messages import (
 )
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
-from zkv.core.protocol.settings import SETTINGS, SetSettings
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging
 from zkv.core.protocol.upgrades import RequireNewClients
@@ -32,7 +30,6 @@ from zkv.core.shardmap.messages import NodeState
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.ids import TableId
 
-_OPTIONAL_MS: Final = 2_000  # the longest wait for the reply to an optional request
 # These three waits grow with the distance.
 ATTEMPT_MS: Final = 1_000  # a command without a reply for this long is sent again, perhaps to another coordinator
 STATS_MS: Final = 1_000  # a process that has not sent its statistics by then has none in the result
@@ -122,8 +119,6 @@ class AdminCalls:
 
     def submit(self, request: AdminRequest[object], now_ms: int) -> None:
         """Register a request, which the next `tick` begins. It gets a result or an error by its deadline."""
-        if request.is_optional:
-            request.deadline_ms = now_ms + min((request.deadline_ms - now_ms) // 3, _OPTIONAL_MS)
         self._calls[self._new_id()] = _Call(request, now_ms)
 
     def next_ms(self) -> int:
@@ -324,15 +319,6 @@ class AdminCalls:
             call.maybe_applied = call.maybe_applied or not call.finds_table
             self._liveness.suspect(call.coordinator, now_ms)
             coordinator = self._endpoints.coordinator() or coordinator
-        needs = _feature_of(command)
-        if needs is not None and not coordinator.protocol:
-            self._outbox.add_message(coordinator.address, self._endpoints.greeting(coordinator, now_ms))
-            call.next_ms = now_ms + pause_ms(1, 0, self._rng)  # its Welcome is on the way, or was lost
-            return
-        if needs is not None and coordinator.protocol < needs.since:
-            what = features.older_coordinator(needs)
-            self._end(call, errors.NotPossible(what, effect="unknown" if call.maybe_applied else "none"))
-            return
         if isinstance(command, PolicyRequest):
             command = PolicyRequest(0, self._rules.version)
         elif isinstance(command, m.DropTable):
@@ -463,13 +449,6 @@ class AdminCalls:
     def _new_id(self) -> int:
         self._next_id += 1
         return self._next_id
-
-
-def _feature_of(command: AdminCommand) -> features.Feature | None:
-    """Return the newest feature that the command needs of its coordinator, if any."""
-    if isinstance(command, SetSettings):
-        return max([SETTINGS[name].feature for name in command.settings], default=None)
-    return features.RANKED_TEXT if isinstance(command, RequireNewClients) else None
 
 
 def _changes(command: AdminCommand | None) -> bool:

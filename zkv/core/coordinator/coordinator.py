@@ -347,7 +347,7 @@ class Coordinator:
         Without a local replica, this tries to create the coordinator group. With one, it invites a founding member that
         lacks its replica, or tells a former member that it was removed.
         """
-        if self.peers.refuses(hello, self.state.protocol_needed):
+        if self.peers.refuses(hello):
             return
         hosted = self.hosted
         membership = hosted.replica.membership if hosted is not None else Membership(0, ())

@@ -11,9 +11,8 @@ from zkv.core.protocol.leaders import SetLeaderZone, SpeedReport
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseReport
 from zkv.core.protocol.settings import SetSettings
-from zkv.core.protocol.spreading import AllowSpreading, SpreadRequest
+from zkv.core.protocol.spreading import SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, SwitchTables
-from zkv.core.protocol.tenants import MayCreateTenants
 from zkv.core.protocol.upgrades import RequireNewClients
 
 TableMessage = m.CreateTable | m.DropTable | m.SplitTable | m.MergeTable
@@ -28,12 +27,12 @@ ChangeMessage = (
     | SwitchTables
 )
 PendingMessage = TableMessage | ForceDrop | ChangeMessage | PolicyChange | MoveReplica | MoveLeadership | SetQuota
-AdminMessage = PendingMessage | m.PlanRequest | m.RecoverShard | AllowSpreading
+AdminMessage = PendingMessage | m.PlanRequest | m.RecoverShard
 NodeStatistics = m.ShardStatsReport | m.UnreachablePeers | UseReport | CpuReport | SpeedReport
 NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | ClosedShards | SettingsCopy | NodeStatistics
 RecoveryMessage = m.MapAnswer | m.RecoverMap | PolicyAnswer | KnownQuotas
 _Recover = m.RecoverMap | RecoverCluster
-_Question = QuotaRequest | SpreadRequest | MayCreateTenants | RequireNewClients
+_Question = QuotaRequest | SpreadRequest | RequireNewClients
 ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | _Recover | _Question | AdminMessage
 AccessMessage = Login | UserRequest | PolicyRequest
 AdmittedMessage = ClientMessage | NodeMessage | RecoveryMessage  # `CoordinatorAccess` handles the others

@@ -47,7 +47,7 @@ from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler
 from zkv.core.coordinator.schedulers.splits import SplitScheduler
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.merge_plan import shards_in_merge
-from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, encode_command
+from zkv.core.coordinator.state.state import CoordinatorState, MapCommand, encode
 from zkv.core.coordinator.status import Figure, coordinator_stats, shard_stats
 from zkv.core.message import Message
 from zkv.core.placement.sliced_work import Steps
@@ -60,8 +60,7 @@ from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.leaders import SpeedReport
 from zkv.core.protocol.quotas import KnownQuotas, QuotaAnswer, QuotaRequest, UseReport
-from zkv.core.protocol.spreading import AllowSpreading, SpreadAnswer, SpreadRequest
-from zkv.core.protocol.tenants import MayCreateTenants
+from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.protocol.upgrades import RequireNewClients
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
@@ -308,7 +307,7 @@ class PlacementDriver:
         now_ms = self.liveness.now_ms
         self._active_until_ms = now_ms + _ACTIVE_MS
         self._proposed = self._next_command() if self.state.map.version else self.search.first_command(now_ms)
-        return [encode_command(self._proposed)] if self._proposed is not None else []
+        return [encode(self._proposed)] if self._proposed is not None else []
 
     def applied(self, command: MapCommand, took_effect: bool) -> None:
         """Publish a command that was applied to `state`, and queue the replies and node commands that it allows.
@@ -402,8 +401,6 @@ class PlacementDriver:
             case SpreadRequest():
                 sizes = self.split_scheduler.sizes_of(message.name, self.state)
                 self._outbox.append((source, SpreadAnswer(message.id, True, sizes)))
-            case MayCreateTenants():  # See `features.TENANTS_UNASKED`.
-                self._outbox.append((source, m.AdminOk(message.id, self.state.map.version)))
             case RequireNewClients():
                 self._outbox.append((source, self.requests.cluster_protocol.answer(message)))
             case UseReport() | ClosedShards() if not self.liveness.is_registered(source):
@@ -467,8 +464,6 @@ class PlacementDriver:
         match message:
             case m.RecoverShard():
                 self._outbox += recovery_messages(source, message, self.state.map, self.liveness.connections)
-            case AllowSpreading():  # See `features.UPGRADE_UNCONFIRMED`.
-                reply = m.AdminOk(message.id, self.state.map.version)
             case m.PlanRequest():
                 self._outbox += self._plans.submit(source, message.id, partial(self._plan, message))
             case _:

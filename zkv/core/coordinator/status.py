@@ -103,7 +103,7 @@ def coordinator_stats(
         if not sound:
             leaderless.add(damaged.shard)
     tuning = {name: state.setting(setting) for name, setting in SETTINGS.items()}
-    tuning |= {"spreads": True, "early_split_bytes": state.early_size}  # See `features.TUNE_WITHOUT_SPREAD`.
+    tuning["early_split_bytes"] = state.early_size
     return {
         "role": "coordinator",
         "leading": leading,

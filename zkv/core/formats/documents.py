@@ -12,7 +12,7 @@ DOCUMENTS: Final = apps.TABLE
 RESTORE_MARK: Final = b"catalogue/e"  # exists while a restore writes collections that have no names yet
 # This row never exists. Its read shows whether the user has the whole table, and a refusal is not audited.
 RIGHTS_PROBE: Final = b"catalogue/"
-# In the root of a bucket, this row never exists. A rename checks that to say that it writes the row of its departure.
+# In the root of a bucket, this row never exists. A rename checks that: see `features.UNMARKED_MOVES`.
 RECORDED_MOVE: Final = b"qrecorded move"
 _ID: Final = re.compile(ID_PATTERN)
 # Users' data: documents (d), index entries (i, u) and pieces of large documents (o). A piece whose name begins with

@@ -48,7 +48,7 @@ class _Link:
 
 
 class _Peer:
-    __slots__ = ("echoed_ms", "has_reported", "incompatible", "links", "protocol", "received_ms", "unacknowledged_ms")
+    __slots__ = ("echoed_ms", "incompatible", "links", "protocol", "received_ms", "unacknowledged_ms")
 
     def __init__(self) -> None:
         self.links = (_Link(), _Link())
@@ -56,7 +56,6 @@ class _Peer:
         self.echoed_ms = (0, 0)  # the timestamps that this frame returned
         self.unacknowledged_ms: int | None = None  # when the first frame arrived that is not acknowledged yet
         self.protocol = versions.PROTOCOL_VERSION  # as last reported by the peer
-        self.has_reported = False
         self.incompatible = False  # the protocol is incompatible with the local one
 
 
@@ -102,7 +101,6 @@ class LinkMonitor:
         Return False if the version is incompatible. The frame must then be dropped, and the peer counts as silent.
         """
         known = self._peers[frame.sender]
-        known.has_reported = True
         if frame.protocol != known.protocol:
             self._update_protocol(frame.sender, known, frame.protocol)
         if known.incompatible:
@@ -117,11 +115,6 @@ class LinkMonitor:
         if snapshots.waiting_ms is not None:
             snapshots.echoed(frame.echoed_ms[BULK_LINK], now_ms)
         return True
-
-    def protocol_of(self, peer: NodeId) -> int:
-        """The protocol version that the peer last reported; 0: none yet."""
-        known = self._peers.get(peer)
-        return known.protocol if known is not None and known.has_reported else 0
 
     def echoed_ms(self, peer: NodeId) -> int:
         """The timestamp of the last frame that the peer has acknowledged on the Raft link."""

@@ -12,7 +12,7 @@ from zkv import limits
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.shard.commands import EFFECT_NONE, ReadGroup, Reason, Rejected, ScanGroup
-from zkv.core.shard.large_values.read_groups import ReadPiece
+from zkv.core.shard.large_values.piece_reads import ReadPiece
 from zkv.core.shard.large_values.rows import piece_key
 from zkv.core.shard.request_groups import GroupReply, ReadingGroup
 from zkv.core.shard.state_machine import ShardStateMachine

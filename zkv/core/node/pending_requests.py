@@ -4,7 +4,7 @@ A request waits until its reply or its deadline. After the deadline, its log ent
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from msgspec import structs
@@ -14,7 +14,6 @@ from zkv.core.message import Message
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.multiraft.turn_state import Effects
 from zkv.core.node.times.node_clock import NodeClock
-from zkv.core.protocol.features import KEY_TALLIES, SCANNED_TTLS
 from zkv.core.protocol.frames import (
     Forward,
     ForwardReply,
@@ -28,11 +27,9 @@ from zkv.core.protocol.frames import (
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import ReadTicket
 from zkv.core.shard.commands import Result, WriteGroup
-from zkv.core.shard.key_tallies import TallyKeys, TallyPinned, as_scan
 from zkv.core.shard.request_groups import Group, GroupReply, ReadingGroup, WritingGroup, entry_bytes
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.resolution import must_wait
-from zkv.core.shard.ttl_scan import ScanWithTtls, without_ttls
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId
 
@@ -66,8 +63,8 @@ def to_leaders(
 ) -> Iterator[tuple[NodeId, Forward]]:
     """Yield each leader with a message that forwards one client's request groups to it.
 
-    A client with more than FRAME_GROUPS_MAX request groups gets several messages. One with none gets an empty message,
-    which the leader only acknowledges. `users` has the user of each client that has logged in.
+    A client with more than FRAME_GROUPS_MAX request groups gets several messages. `users` has the user of each client
+    that has logged in.
     """
     groups_max = limits.FRAME_GROUPS_MAX
     for leader, origins in forwards.items():
@@ -83,17 +80,6 @@ def _for_leader(plain: Forward, user: str, clock: NodeClock) -> Forward:
     if read_time is not None:
         return TimedForward(plain.origin, plain.map_version, plain.groups, user, clock.highest, read_time)
     return UserForward(plain.origin, plain.map_version, plain.groups, user) if user else plain
-
-
-def replace_unknown(forwards: dict[NodeId, dict[bytes, list[Group]]], protocol_of: Callable[[NodeId], int]) -> None:
-    """Replace the forwarded requests that their node cannot decode by ordinary scans."""
-    for node, by_origin in forwards.items():
-        if protocol_of(node) < KEY_TALLIES.since:
-            for groups in by_origin.values():
-                groups[:] = [as_scan(one) if isinstance(one, TallyKeys | TallyPinned) else one for one in groups]
-        if protocol_of(node) < SCANNED_TTLS.since:
-            for groups in by_origin.values():
-                groups[:] = [without_ttls(one) if isinstance(one, ScanWithTtls) else one for one in groups]
 
 
 def add_to_peers(

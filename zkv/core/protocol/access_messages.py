@@ -19,9 +19,9 @@ from zkv.core.protocol.load import LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.settings import SetSettings
-from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
+from zkv.core.protocol.spreading import CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
-from zkv.core.protocol.tenants import MayCreateTenants, TenantUseRequest
+from zkv.core.protocol.tenants import TenantUseRequest
 from zkv.core.protocol.upgrades import RequireNewClients
 
 SaslData = Annotated[bytes, Meta(max_length=MESSAGE_BYTES_MAX)]
@@ -52,10 +52,6 @@ class PolicyRequest(Message, tag=99, frozen=True, gc=False):
 
     id: int
     known: int = 0
-
-
-class RatesPolicyRequest(PolicyRequest, tag=213, frozen=True, gc=False):
-    """A PolicyRequest under another tag, from a client without `features.PLAIN_POLICY_REQUESTS`."""
 
 
 class PolicyAnswer(Message, tag=100, frozen=True, gc=False):
@@ -129,7 +125,7 @@ class ChangeGrant(Message, tag=103, frozen=True, gc=False):
 
 
 PolicyChange = PutUser | AddPassword | RetirePassword | LimitUser | RemoveUser | ChangeGrant
-PolicyFrame = PolicyRequest | RatesPolicyRequest | PolicyChange
+PolicyFrame = PolicyRequest | PolicyChange
 DropFrame = m.DropTable | m.DropTableById | ForceDrop
 TableFrame = m.CreateTable | DropFrame | m.SplitTable | m.MergeTable
 ChangeFrame = m.ChangeNode | m.CancelOperator | ChangeCoordinators | m.RecoverMap | m.RecoverShard
@@ -140,9 +136,7 @@ SettingFrame = (
     | SetLeaderZone
     | SetSettings
     | RecordBackup
-    | AllowSpreading
     | SpreadRequest
-    | MayCreateTenants
     | RequireNewClients
     | CutGroup
     | SurveyRequest

@@ -1,6 +1,6 @@
 """Messages of the first step of a drop, in which the shards of the table are closed (rule 38).
 
-The commands to nodes are `messages.CloseShard` and `messages.DropClosedShard`.
+The commands to nodes are `messages.CloseShard` and `messages.DropShard`.
 """
 
 from typing import Final

@@ -429,7 +429,7 @@ class CloseShard(Message, tag=220, frozen=True, gc=False):
 
 
 class DropClosedShard(DropShard, tag=221, frozen=True, gc=False):
-    """Coordinator to node: as DropShard, for a replica of a closed shard. See `features.PROMPT_DROPS`."""
+    """Coordinator to node: a DropShard under another tag, from a coordinator without `features.PLAIN_DROPS`."""
 
 
 class ChangeMember(Message, tag=67, frozen=True, gc=False):

@@ -137,10 +137,6 @@ class UseReply(Report, tag=144, frozen=True, gc=False):
     tables: tuple[TableUse, ...] = ()
 
 
-class UpgradedUseReply(UseReply, tag=146, frozen=True, gc=False):
-    """A UseReply under another tag, from a coordinator without `features.PLAIN_USE_REPLIES`."""
-
-
 class WeightedUseReply(UseReply, tag=148, frozen=True, gc=False):
     """The reply to a report with ages.
 

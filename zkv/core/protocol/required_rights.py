@@ -27,12 +27,12 @@ from zkv.core.protocol.load import Introduction, LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import CountingUseReport, KnownQuotas, QuotaRequest, SetQuota, UseReport
 from zkv.core.protocol.settings import SetSettings
-from zkv.core.protocol.spreading import AllowSpreading, CutGroup, SpreadRequest
+from zkv.core.protocol.spreading import CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
-from zkv.core.protocol.tenants import MayCreateTenants, TenantUseRequest
+from zkv.core.protocol.tenants import TenantUseRequest
 from zkv.core.protocol.upgrades import RequireNewClients
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
-from zkv.core.shard.changefeed.messages import BeginChanges, ReadChanges
+from zkv.core.shard.changefeed.messages import BeginChanges, ReadCauses, ReadChanges
 from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges, ReadTimedChanges
 from zkv.core.shard.commands import GetWithTtl, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.garbage_scan import ScanGarbage
@@ -47,7 +47,7 @@ from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.key_tallies import TallyKeys, TallyPinned
-from zkv.core.shard.large_values import read_groups as large
+from zkv.core.shard.large_values.piece_reads import ReadPiece
 from zkv.core.shard.read_views import spares
 from zkv.core.shard.read_views.messages import (
     PauseWrites,
@@ -88,7 +88,6 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.ClockRequest: Sender.USER,
     QuotaRequest: Sender.USER,
     SpreadRequest: Sender.USER,
-    MayCreateTenants: Sender.USER,
     RequireNewClients: Sender.USER,
     TenantUseRequest: Sender.USER,  # the reply is empty without the right to read the app
     RequestFrame: Sender.USER,  # each request group needs its own right
@@ -106,7 +105,6 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     SetLeaderZone: Right.ADMIN,
     m.ChangeNode: Right.ADMIN,
     m.CancelOperator: Right.ADMIN,
-    AllowSpreading: Right.ADMIN,
     CutGroup: Right.ADMIN,
     SetSettings: Right.ADMIN,
     RecordBackup: Right.ADMIN,  # a reader could otherwise silence the alert
@@ -121,7 +119,6 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     MoveReplica: Right.ADMIN,
     MoveLeadership: Right.ADMIN,
     a.PolicyRequest: Right.ADMIN,
-    a.RatesPolicyRequest: Right.ADMIN,
     a.LimitUser: Right.ADMIN,
     a.PutUser: Right.ADMIN,
     a.AddPassword: Right.ADMIN,
@@ -188,15 +185,10 @@ GROUPS: Final[Mapping[type[Message], Right]] = {
     spares.KeepPieces: Right.READ,
     spares.PinDigest: Right.READ,
     spares.ReadDigest: Right.READ,
-    large.ReadHeaders: Right.READ,
-    large.ReadHeadersWithTtl: Right.READ,
-    large.ScanHeaders: Right.READ,
-    large.ReadHeaderChanges: Right.READ,
-    large.ReadCauses: Right.READ,
+    ReadCauses: Right.READ,
     ReadTimedChanges: Right.READ,
     ReadSelectedChanges: Right.READ,
-    large.SnapshotHeaders: Right.READ,
-    large.ReadPiece: Right.READ,
+    ReadPiece: Right.READ,
     CachedRead: Right.READ,
     RenewLease: Right.READ,
     RenewWithHits: Right.READ,

@@ -13,7 +13,6 @@ from msgspec import Meta
 from zkv import limits
 from zkv.core.message import Message
 from zkv.core.protocol.election_time import ELECTION_MS_MAX
-from zkv.core.protocol.features import Feature
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.shardmap.messages import ClusterSettings, Name
 
@@ -55,11 +54,6 @@ class Setting(NamedTuple):
     def is_in_ms(self) -> bool:
         """Whether the value is in milliseconds, which users give and see as seconds."""
         return self.name.endswith("_ms")
-
-    @property
-    def feature(self) -> Feature:
-        """What the other processes must support."""
-        return Feature(self.since, self.text)
 
     def of(self, chosen: Mapping[str, int]) -> int:
         """Return the value among those that an operator has chosen, or else the default. A switch gives a bool."""
@@ -124,9 +118,7 @@ HISTORY_BYTES: Final = _declare(
     Setting("history_bytes", "the size of the history", limits.KEPT_CHANGES_BYTES, b"c_history_bytes", 2**24, 2**34)
 )
 # It is on from the upgrade of the last node or coordinator until `zkv upgrade finish`: see `admin.cluster_protocol`.
-OLD_CLIENTS: Final = _declare(
-    Setting("old_clients", "the end of an upgrade", False, b"c_old_clients", since=10, is_tuned=False)
-)
+OLD_CLIENTS: Final = _declare(Setting("old_clients", "the end of an upgrade", False, b"c_old_clients", is_tuned=False))
 
 # The highest ELECTION_MS so far. It is stored like a setting, but only the coordinator sets it (rule 78).
 LONGEST_ELECTION_MS: Final = ELECTION_MS._replace(name="longest_election_ms")

@@ -5,12 +5,6 @@ from zkv.core.protocol.messages import SplitTable
 from zkv.ids import ShardId
 
 
-class AllowSpreading(Message, tag=180, frozen=True, gc=False):
-    """Client to coordinator: a request that only gets AdminOk. See `features.UPGRADE_UNCONFIRMED`."""
-
-    id: int
-
-
 class SpreadRequest(Message, tag=181, frozen=True, gc=False):
     """Client to coordinator: ask for the shard sizes of the table `name`.
 
@@ -33,13 +27,10 @@ class ShardSize(Message, frozen=True, gc=False):
 
 
 class SpreadAnswer(Message, tag=182, frozen=True, gc=False):
-    """Reply to SpreadRequest. `is_on` is always true, for clients without `features.CUTS_UNASKED`.
-
-    `shards` has the table's shards whose leader has reported a size.
-    """
+    """Reply to SpreadRequest. `shards` has the table's shards whose leader has reported a size."""
 
     id: int
-    is_on: bool
+    unused: bool  # Nothing reads this field, but all releases decode its position.
     shards: tuple[ShardSize, ...] = ()
 
 

@@ -5,14 +5,7 @@ from typing import Annotated, NamedTuple
 from msgspec import Meta
 
 from zkv.core.formats import apps
-from zkv.core.message import Message
 from zkv.core.protocol.messages import StatsRequest
-
-
-class MayCreateTenants(Message, tag=253, frozen=True, gc=False):
-    """Client to coordinator: a question that always gets AdminOk. See `features.TENANTS_UNASKED`."""
-
-    id: int
 
 
 class TenantUseRequest(StatsRequest, tag=254, frozen=True, gc=False):

@@ -7,7 +7,7 @@ with a reason. `features` lists what depends on the versions of other processes.
 
 from typing import Final
 
-PROTOCOL_VERSION = 10
+PROTOCOL_VERSION = 11
 APART_MAX: Final = 1
 
 

@@ -170,10 +170,11 @@ def invalid_write_level(group: WriteGroup, voters: int) -> str:
     return ""
 
 
-class ReadGroup(Message, tag=2, frozen=True, gc=False):
+class ReadGroup(Message, tag=26, frozen=True, gc=False):
     """A request to read the rows of `keys` from one shard. The reply is Values.
 
-    With `any_replica`, the client accepts a stale reply, which includes a staleness bound.
+    With `any_replica`, the client accepts a stale reply, which includes a staleness bound. A row of the reply can
+    have the flag LARGE_HEADER.
     """
 
     id: Count
@@ -189,17 +190,17 @@ class ReadGroup(Message, tag=2, frozen=True, gc=False):
         return len(self.keys)
 
 
-class GetWithTtl(ReadGroup, tag=7, frozen=True, gc=False):
+class GetWithTtl(ReadGroup, tag=21, frozen=True, gc=False):
     """As ReadGroup. The rows of the reply also have their remaining time (`key_layout.unpack_row_with_ttl`)."""
 
 
-class ScanGroup(Message, tag=3, frozen=True, gc=False):
+class ScanGroup(Message, tag=22, frozen=True, gc=False):
     """A request for one page of the shard's rows in partition-key order, within its range. The reply is a Page.
 
     The page covers start <= partition key < end (`end` b"": no end). `reverse` scans down from `end`. `prefix` selects
     the user keys that begin with it. On hash tables the scan reads all rows; on range tables the caller also narrows
     start and end. A page has at most `limit` rows, and ends with the row that takes it above
-    limits.SCAN_PAGE_BYTES_MAX.
+    limits.SCAN_PAGE_BYTES_MAX. A value of the page can be a LargeValue.
     """
 
     id: Count

@@ -4,14 +4,13 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from zkv.core.shard.commands import Count
-from zkv.core.shard.large_values.read_groups import ScanHeaders
+from zkv.core.shard.commands import Count, ScanGroup
 
 _ROW_BYTES: Final = 200  # reading a row costs about as much as reading this many further bytes
 
 
-class ScanGarbage(ScanHeaders, tag=166, frozen=True, gc=False):
-    """As ScanHeaders, but the reply is that of `only_garbage`. It ignores locks, so it is only a hint."""
+class ScanGarbage(ScanGroup, tag=166, frozen=True, gc=False):
+    """As ScanGroup, but the reply is that of `only_garbage`. It ignores locks, so it is only a hint."""
 
     at_ms: Count = 0  # since the epoch
 

@@ -1,11 +1,10 @@
 """The requests for the keys of a Redis database without their values."""
 
-from zkv.core.shard.commands import Count
-from zkv.core.shard.large_values.read_groups import ReadHeaders, ScanHeaders
+from zkv.core.shard.commands import Count, ReadGroup, ScanGroup
 
 
-class ScanKeys(ScanHeaders, tag=44, frozen=True, gc=False):
-    """As ScanHeaders, but the page has only metadata rows, and of each value only the type and the time of expiry.
+class ScanKeys(ScanGroup, tag=44, frozen=True, gc=False):
+    """As ScanGroup, but the page has only metadata rows, and of each value only the type and the time of expiry.
 
     Once the page has `enough` rows, it ends with the first row of a further hash slot; 0: it is as long as `limit`.
 
@@ -15,8 +14,8 @@ class ScanKeys(ScanHeaders, tag=44, frozen=True, gc=False):
     enough: Count = 0
 
 
-class ReadKeys(ReadHeaders, tag=45, frozen=True, gc=False):
-    """As ReadHeaders, but the metadata row of a string ends after its type and its time of expiry.
+class ReadKeys(ReadGroup, tag=45, frozen=True, gc=False):
+    """As ReadGroup, but the metadata row of a string ends after its type and its time of expiry.
 
     A node of unknown version gets an ordinary read in its place. So the client must also accept whole strings.
     """

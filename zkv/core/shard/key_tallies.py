@@ -2,25 +2,22 @@
 
 The reply is that of a scan. Its rows are the selected ones, and then a summary under the empty key, which no row has.
 The version of the summary is the highest of the passed rows, and its value is their number.
-
-A node without `features.KEY_TALLIES` gets `as_scan` of the request. So the client must also accept an ordinary page.
 """
 
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
-from msgspec import Meta, structs
+from msgspec import Meta
 
 from zkv import limits
-from zkv.core.shard.large_values.read_groups import ScanHeaders
+from zkv.core.shard.commands import ScanGroup
 from zkv.core.shard.read_views.messages import ScanPinned
-from zkv.core.shard.stamped_reads import StampedScan
 
 NAME_PART_BYTES_MAX: Final = 32  # so that a search costs at most so many comparisons for each byte of a key
 _Most = Annotated[int, Meta(ge=1, le=limits.TALLY_ROWS_MAX)]
 _NamePart = Annotated[bytes, Meta(max_length=NAME_PART_BYTES_MAX)]
 
 
-class TallyKeys(ScanHeaders, tag=170, frozen=True, gc=False):
+class TallyKeys(ScanGroup, tag=170, frozen=True, gc=False):
     """Pass up to `most` rows of a range, or about SCAN_PAGE_BYTES_MAX, and count those that exist. `prefix` is ignored.
 
     With a `name_part`, the table is a Redis database. The reply then has up to `limit` metadata rows whose keys contain
@@ -37,12 +34,3 @@ class TallyPinned(ScanPinned, tag=171, frozen=True, gc=False):
 
     most: _Most
     name_part: _NamePart | None
-
-
-def as_scan(group: TallyKeys | TallyPinned) -> ScanHeaders | ScanPinned:
-    """Return the request for an ordinary page from the same place."""
-    fields = structs.astuple(group)
-    if isinstance(group, TallyPinned):
-        return ScanPinned(*fields[:-2])
-    with_values: tuple[Any, ...] = (*fields[:-3], True)
-    return StampedScan(*with_values) if group.wants_stamp else ScanHeaders(*fields[:-3])

@@ -6,7 +6,14 @@ A request group is one message with operations of one client for one shard. It i
 from collections.abc import Iterable
 
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, PutBlock, batch_overhead_bytes
-from zkv.core.shard.changefeed.messages import BeginChanges, CausedChanges, Changes, ChangesBegun, ReadChanges
+from zkv.core.shard.changefeed.messages import (
+    BeginChanges,
+    CausedChanges,
+    Changes,
+    ChangesBegun,
+    ReadCauses,
+    ReadChanges,
+)
 from zkv.core.shard.changefeed.timed_messages import (
     ReadSelectedChanges,
     ReadTimedChanges,
@@ -49,7 +56,7 @@ from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
 from zkv.core.shard.key_tallies import TallyKeys, TallyPinned
-from zkv.core.shard.large_values.read_groups import HeaderReads, ReadPiece, SnapshotHeaders
+from zkv.core.shard.large_values.piece_reads import ReadPiece
 from zkv.core.shard.read_views.messages import PauseWrites, PinChanges, PinChangesAndClock, PinnedGroup, SnapshotReply
 from zkv.core.shard.read_views.spares import Digest, SpareGroup, StatePinned
 from zkv.core.shard.stamped_reads import (
@@ -66,10 +73,10 @@ from zkv.core.shard.waiting.messages import Changed, WaitForChange, WaitInLine
 WritingGroup = WriteGroup | AtomicGroup | PartGroup  # stands in a BATCH entry of the log
 _Scans = ScanGroup | CountKeys | ScanKeys | ScanGarbage | ScanJobs | ScanWithTtls | StampedScan | TallyKeys
 _Reads = ReadGroup | GetWithTtl | ReadKeys | ReadPiece | CachedRead | StampedRead
-_OfChanges = ReadChanges | BeginChanges | ReadTimedChanges | ReadSelectedChanges
-ReadingGroup = _Reads | _Scans | WaitForChange | WaitInLine | _OfChanges | HeaderReads
+_OfChanges = ReadChanges | ReadCauses | BeginChanges | ReadTimedChanges | ReadSelectedChanges
+ReadingGroup = _Reads | _Scans | WaitForChange | WaitInLine | _OfChanges
 LeaderGroup = WritingGroup | ReadingGroup | PauseWrites | PinChanges | PinChangesAndClock  # for the leader of the shard
-_OfPins = PinnedGroup | SnapshotHeaders | SpareGroup | TallyPinned
+_OfPins = PinnedGroup | SpareGroup | TallyPinned
 ReservationGroup = Reserve | StampedReserve | EndReservation | RenewReservation | CompareAgeClock
 _OfCaches = RenewLease | RenewWithHits | ReleaseGrants
 Group = LeaderGroup | _OfPins | _OfCaches | ReservationGroup

@@ -5,10 +5,9 @@ cannot give a stamp.
 """
 
 from zkv.core.message import Message
-from zkv.core.shard.commands import Page, Values
+from zkv.core.shard.commands import Page, ReadGroup, ScanGroup, Values
 from zkv.core.shard.grants.messages import Keys
 from zkv.core.shard.grants.reservations import Reserve, Reserved
-from zkv.core.shard.large_values.read_groups import ReadHeaders, ScanHeaders
 
 
 class ReadStamp(Message, frozen=True, gc=False):
@@ -23,14 +22,14 @@ class ReadStamp(Message, frozen=True, gc=False):
     absent_since: int
 
 
-class StampedRead(ReadHeaders, tag=60, frozen=True, gc=False):
-    """As ReadHeaders. The reply is StampedValues. Without `has_values`, its rows have empty values."""
+class StampedRead(ReadGroup, tag=60, frozen=True, gc=False):
+    """As ReadGroup. The reply is StampedValues. Without `has_values`, its rows have empty values."""
 
     has_values: bool
 
 
-class StampedScan(ScanHeaders, tag=61, frozen=True, gc=False):
-    """As ScanHeaders. The reply is a StampedPage. Without `has_values`, its rows have empty values."""
+class StampedScan(ScanGroup, tag=61, frozen=True, gc=False):
+    """As ScanGroup. The reply is a StampedPage. Without `has_values`, its rows have empty values."""
 
     has_values: bool
 

@@ -19,12 +19,11 @@ from zkv.core.client.changefeeds.start_rounds import StartRounds
 from zkv.core.client.request import InnerToken
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.state import ClientState
-from zkv.core.protocol.features import COLLECTION_HISTORY, older_node
 from zkv.core.shard.changefeed.messages import CausedChanges, Changes, ChangesBegun
 from zkv.core.shard.changefeed.timed_messages import SelectedChanges, TimedChanges
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.messages import TableInfo
-from zkv.errors import InvalidRequest, Timeout, Unavailable, ZkvError
+from zkv.errors import InvalidRequest, Timeout, ZkvError
 
 POLL_MS: Final = 10_000
 _RETRY_MS: Final = 3_000  # a request after a failed one; if it fails too, the caller gets the error
@@ -57,7 +56,6 @@ class ChangefeedPolls:
         self._routing = state.routing
         self._results = state.results
         self._requests: dict[Changefeed, ChangesRequest] = {}
-        self._starts: dict[Changefeed, list[SubRequest]] = {}  # the polls of the requests that open a feed
         self._due_ms = NEVER  # no request has an earlier deadline
 
     def submit(self, request: ChangesRequest, now_ms: int) -> None:
@@ -163,10 +161,7 @@ class ChangefeedPolls:
         request.keeps_headers = feed.headers
         request.token, request.submitted_ms = Poll(feed, key_range, until), now_ms
         request.deadline_ms = now_ms + (_RETRY_MS if is_retry else POLL_MS)
-        part = SubRequest(request, request.items, request.size)
-        if not key_range.position and feed in self._requests:
-            self._starts.setdefault(feed, []).append(part)
-        self._routing.place(part, now_ms)
+        self._routing.place(SubRequest(request, request.items, request.size), now_ms)
 
     def _cut(self, feed: Changefeed, table: TableInfo | None) -> None:
         """Split the feed's idle ranges at the borders of the table's shards, so that all shards are asked at once."""
@@ -186,22 +181,17 @@ class ChangefeedPolls:
     def _late(self, request: ChangesRequest) -> object:
         """Return the result of a request at its deadline, which is normally an empty batch.
 
-        If the last poll of a shard has failed, it is that error. A request that opens the feed gets Timeout,
-        or Unavailable if it waits for an upgrade.
+        If the last poll of a shard has failed, it is that error. A request that opens the feed gets Timeout.
         """
         feed = request.feed
         errors = [key_range.error for key_range in feed.ranges if key_range.error is not None]
         if errors:
             return errors[0]
         if request.is_start:
-            upgrade = older_node(COLLECTION_HISTORY)
-            if any(upgrade in part.detail for part in self._starts.get(feed, ())):
-                return Unavailable(upgrade, effect="none")
             return Timeout("the changefeed could not begin in time")
         return feed.take_batch()
 
     def _complete(self, feed: Changefeed, result: object) -> None:
-        self._starts.pop(feed, None)
         self._results.complete(self._requests.pop(feed).token, result)
 
 

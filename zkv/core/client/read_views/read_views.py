@@ -27,7 +27,6 @@ from zkv.core.client.transactions.snapshot_requests import (
 )
 from zkv.core.link_waits import wait_ms
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, leader_of
-from zkv.core.shard.large_values.read_groups import SnapshotHeaders
 from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
@@ -41,6 +40,7 @@ from zkv.core.shard.read_views.messages import (
     PinnedPage,
     RenewSnapshot,
     ResumeWrites,
+    SnapshotPage,
     SnapshotRows,
     WritesPaused,
     WritesResumed,
@@ -502,8 +502,8 @@ class ReadViews:
             spares.read(spares.shards[info.shard], request.after, request.deadline_ms, partial(self._end_read, request))
             return
 
-        def make(number: int, budget_ms: int) -> SnapshotHeaders:
-            return SnapshotHeaders(
+        def make(number: int, budget_ms: int) -> SnapshotPage:
+            return SnapshotPage(
                 number, info.shard, info.range_version, budget_ms, request.snapshot, node, request.number
             )
 

@@ -2,14 +2,12 @@
 
 from zkv.core.client.request import ONLY_KEYS, STAMPED, WITH_TTL, ReplyInfo
 from zkv.core.client.scan import ScanWindow, bounds, rows_asked
-from zkv.core.protocol.features import KEY_TALLIES, SCANNED_TTLS
-from zkv.core.shard.commands import Page, Values
+from zkv.core.shard.commands import GetWithTtl, Page, ReadGroup, ScanGroup, Values
 from zkv.core.shard.garbage_scan import ScanGarbage
 from zkv.core.shard.job_scan import ScanJobs
 from zkv.core.shard.key_counts import CountKeys
 from zkv.core.shard.key_reads import ReadKeys, ScanKeys
-from zkv.core.shard.key_tallies import TallyKeys, as_scan
-from zkv.core.shard.large_values.read_groups import ReadHeaders, ReadHeadersWithTtl, ScanHeaders
+from zkv.core.shard.key_tallies import TallyKeys
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.stamped_reads import StampedPage, StampedRead, StampedScan, StampedValues
 from zkv.core.shard.ttl_scan import ScanWithTtls
@@ -25,27 +23,26 @@ def read_group(head: Head, keys: tuple[bytes, ...], level: int) -> Group:
         return StampedRead(*head, keys, level == STAMPED)
     if level == ONLY_KEYS:
         return ReadKeys(*head, keys)
-    return ReadHeadersWithTtl(*head, keys) if level & WITH_TTL else ReadHeaders(*head, keys)
+    return GetWithTtl(*head, keys) if level & WITH_TTL else ReadGroup(*head, keys)
 
 
-def scan_group(head: Head, window: ScanWindow, partitioner: Partitioner, level: int, protocol: int) -> Group:
-    """Return the request group that reads the next page of a scan, for a node with this protocol."""
+def scan_group(head: Head, window: ScanWindow, partitioner: Partitioner, level: int) -> Group:
+    """Return the request group that reads the next page of a scan."""
     low, high = bounds(window, partitioner)
     rows = (low, high, window.prefix, rows_asked(window, partitioner), window.reverse)
     if window.passed_max:
-        tally = TallyKeys(*head, *rows, window.passed_max, window.name_part, level & STAMPED > 0)
-        return tally if protocol >= KEY_TALLIES.since else as_scan(tally)
+        return TallyKeys(*head, *rows, window.passed_max, window.name_part, level & STAMPED > 0)
     if level & STAMPED:
         return StampedScan(*head, *rows, level == STAMPED)
     if window.only_keys:
         return ScanKeys(*head, *rows, window.enough)
-    if window.wants_ttls and protocol >= SCANNED_TTLS.since:
+    if window.wants_ttls:
         return ScanWithTtls(*head, *rows)
     if window.task_tag:
         return ScanJobs(*head, *rows, window.task_tag)
     if window.garbage_at_ms:
         return ScanGarbage(*head, *rows, window.garbage_at_ms)
-    return (CountKeys if window.is_count else ScanHeaders)(*head, *rows)
+    return (CountKeys if window.is_count else ScanGroup)(*head, *rows)
 
 
 def details_of(reply: Values | Page, shard: ShardId, node: str) -> ReplyInfo:

@@ -1,7 +1,7 @@
 """Sends the requests of snapshots to single nodes. Each is repeated until its reply, which is harmless."""
 
 from collections.abc import Callable
-from typing import Final, NamedTuple, cast
+from typing import Final, NamedTuple
 
 from zkv import limits
 from zkv.core.client.attempts import NEVER
@@ -11,10 +11,8 @@ from zkv.core.client.request import Request
 from zkv.core.client.retry_policy import attempt_ms, budget_of
 from zkv.core.client.state import ClientState
 from zkv.core.link_waits import transfer_ms, within_timeout
-from zkv.core.protocol.features import KEY_TALLIES
 from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor, leader_of
-from zkv.core.shard.key_tallies import TallyPinned, as_scan
 from zkv.core.shard.read_views.messages import (
     PauseWrites,
     PinnedGroup,
@@ -234,10 +232,7 @@ class ShardCalls:
         self._sent[number] = call
         key_bytes = sum([len(key) + OPERATION_BYTES for key in group.keys]) if isinstance(group, ReadPinned) else 0
         endpoint = self._endpoints.by_address[target.address]
-        is_unknown = isinstance(group, TallyPinned) and endpoint.protocol < KEY_TALLIES.since
-        self._outbox.add_group(
-            target, as_scan(cast(TallyPinned, group)) if is_unknown else group, GROUP_BYTES + key_bytes
-        )
+        self._outbox.add_group(target, group, GROUP_BYTES + key_bytes)
         reply_ms = attempt_ms(endpoint.reply_ms, call.lost)
         call.next_ms = call.patient_ms = now_ms + reply_ms
         if isinstance(group, SnapshotPage | PageAfter | ReadPinned | ScanPinned):

@@ -68,14 +68,11 @@ class CoordinatorPeers:
         self._heard_ms[hello.name] = self._now_ms = now_ms
         return True
 
-    def refuses(self, hello: CoordinatorHello, protocol_needed: int) -> bool:
-        """Whether the other coordinator has an incompatible protocol, or cannot read the state. Logs the reason."""
+    def refuses(self, hello: CoordinatorHello) -> bool:
+        """Whether the other coordinator has an incompatible protocol. Logs the reason."""
         peer = f"refused coordinator {hello.name}: it"
         if not versions.is_compatible(hello.protocol):
             self._log(hello.name, versions.version_mismatch(peer, hello.protocol, "this coordinator"))
-            return True
-        if hello.protocol < protocol_needed:
-            self._log(hello.name, f"{peer} speaks protocol {hello.protocol} and cannot read the map: upgrade it")
             return True
         return False
 

@@ -17,7 +17,6 @@ from zkv.core.protocol.messages import (
     ChangeMember,
     CloseShard,
     CreateReplica,
-    DropClosedShard,
     DropShard,
     MergeShard,
     NotifyRemovedReplica,
@@ -115,7 +114,7 @@ class OrderDispatcher:
     def _deletions(self, info: ShardDescriptor) -> Iterator[tuple[NodeId, NodeCommand]]:
         for member in members_of(info):
             if self.is_live(member) and member.replica not in self.drops.deleted:
-                yield member.node, DropClosedShard(member.incarnation, info.shard, member.replica)
+                yield member.node, DropShard(member.incarnation, info.shard, member.replica)
 
     def _replica_changes(self) -> Iterator[tuple[NodeId, NodeCommand]]:
         """Yield the next step of each runnable plan: one membership change of a shard at a time."""

@@ -20,7 +20,6 @@ from zkv.core.coordinator.state.state import (
 from zkv.core.coordinator.state.stored_settings import command_fields
 from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
-from zkv.core.protocol.features import RETIRED_PASSWORDS
 from zkv.core.protocol.quotas import Quota, Quotas
 from zkv.core.protocol.settings import ELECTION_MS, LONGEST_ELECTION_MS, MAP_ROW, SPLIT_BYTES, Setting
 from zkv.core.raft.messages import Member
@@ -278,9 +277,8 @@ class Changeset:
         return self._retired.get(digest, digest in self._state.retired)
 
     def put_retired(self, digest: bytes, is_retired: bool) -> None:
-        """Record whether a password is retired, if all coordinators can read that record."""
-        is_readable = max(self._state.protocol, self._state.protocol_needed) >= RETIRED_PASSWORDS.since
-        if is_readable and is_retired != self.is_retired(digest):
+        """Record whether a password is retired."""
+        if is_retired != self.is_retired(digest):
             self._retired[digest] = is_retired
 
     @property

@@ -26,10 +26,9 @@ from zkv.core.message import Message
 from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.protocol.election_time import ELECTION_MS_MAX, ElectionSetting
-from zkv.core.protocol.features import OLDEST_PROTOCOL, RETIRED_PASSWORDS
 from zkv.core.protocol.quotas import Quotas
 from zkv.core.protocol.scrubbing import ScrubSettings
-from zkv.core.protocol.settings import ELECTION_MS, LONGEST_ELECTION_MS, MAP_ROW, SETTINGS, SPLIT_BYTES, Setting
+from zkv.core.protocol.settings import ELECTION_MS, LONGEST_ELECTION_MS, MAP_ROW, SPLIT_BYTES, Setting
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, NodeInfo, Partitioner, TableInfo
@@ -149,11 +148,6 @@ _quotas = msgspec.msgpack.Decoder(Quotas)
 _backups = msgspec.msgpack.Decoder(BackupTimes)
 _closed_tables = msgspec.msgpack.Decoder(tuple[TableId, ...])
 _access = msgspec.msgpack.Decoder(AccessPolicy)
-
-
-def encode_command(command: MapCommand) -> bytes:
-    """Encode a log entry. An unused `retired` is left out, for coordinators before RETIRED_PASSWORDS."""
-    return encode(command if command.retired else msgspec.structs.astuple(command)[:-1])
 
 
 def decode_command(payload: bytes) -> MapCommand:
@@ -336,12 +330,6 @@ class CoordinatorState:
     def is_split_size_set(self) -> bool:
         """Whether an operator has set the split size, even to its default."""
         return SPLIT_BYTES.name in self.chosen
-
-    @property
-    def protocol_needed(self) -> int:
-        """The oldest protocol whose coordinators can read this state and its log."""
-        needed = [one.since for one in SETTINGS.values() if one.name in self.chosen]
-        return max([RETIRED_PASSWORDS.since if self.retired else OLDEST_PROTOCOL, *needed])
 
     @property
     def election_ms(self) -> int:

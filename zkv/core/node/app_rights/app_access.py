@@ -22,7 +22,6 @@ from zkv.core.node.refusals import Refusal, reject_reason
 from zkv.core.node.request_service import RequestService
 from zkv.core.node.transactions.status_sender import StatusSender
 from zkv.core.node.turn_mode import TurnMode
-from zkv.core.protocol.features import COLLECTION_HISTORY, older_node
 from zkv.core.protocol.owners import RESTORING, UNLISTED_BUDGET_MS, OwnerAnswer, OwnerQuestion
 from zkv.core.protocol.required_rights import right_for
 from zkv.core.raft.replica import Role
@@ -56,7 +55,6 @@ _UNKNOWN_OWNER: Final = Refusal(
 )
 _FORGOTTEN: Final = Refusal(Reason.HISTORY_GONE, "the collection was dropped or replaced")
 _MOVED: Final = Refusal(Reason.HISTORY_GONE, "the collection may have been in another database at that time")
-_UNKNOWN_MOVES: Final = Refusal(Reason.UNAVAILABLE, older_node(COLLECTION_HISTORY), 100)
 
 _Owners = list[tuple[Right, tuple[str, ...]]]  # each right is needed on all of its databases
 
@@ -83,7 +81,7 @@ class AppAccess:
         self._requests = requests
         self._mode = mode
         self._known = OwnerLeases(TableId(0))
-        self._service = OwnerService(host, shards, self._send, requests.reads.changefeeds.options)
+        self._service = OwnerService(host, shards, self._send)
 
     def admitted(self, rules: AccessRules, user: str, group: Group, table: TableId) -> Group | Refusal:
         """Return the request as the node may serve it, or why the user may not make it now."""
@@ -155,8 +153,6 @@ class AppAccess:
         for _, prefix in sorted(needs_of(group, _no_value).collections):
             collection = prefix[:ID_BYTES]
             moved_at = self._known.moved_at(collection)
-            if moved_at is None:
-                return _UNKNOWN_MOVES
             own = (time for change, time in zip(page.changes, times, strict=True) if collection in change[0])
             if moved_at and any(time <= moved_at or is_partial(time) for time in own):
                 return _MOVED
@@ -243,7 +239,7 @@ def _refusal_by_owners(rules: AccessRules, user: str, found: _Owners) -> Refusal
 def _precedes_proofs(history: ChangeHistory, page: Changes, collection: bytes) -> bool:
     """Whether the page has a change of the collection from the time when a move could leave no proof.
 
-    That time has ended once all nodes know COLLECTION_HISTORY, and `tenant_parts` begin after that.
+    Earlier releases have stored such changes. The shard's `tenant_parts` begin after them.
     """
     latest = max([part.dropped for part in history.tenant_parts], default=_NO_VERSION)
     return any(

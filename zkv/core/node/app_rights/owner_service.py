@@ -5,9 +5,8 @@ from typing import Final, NamedTuple
 
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.app_rights.catalogue_index import DROPPED, NAMES_END, CatalogueIndex
-from zkv.core.node.changefeeds.history_options import HistoryOptions
 from zkv.core.node.transactions.status_sender import StatusSender
-from zkv.core.protocol.owners import OwnerAnswer, OwnerQuestion, OwnersAndMoves
+from zkv.core.protocol.owners import OwnerAnswer, OwnerQuestion
 from zkv.core.raft.replica import ReadState, ReadTicket
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, TableId
@@ -31,14 +30,12 @@ class OwnerService:
         host: MultiRaft[ShardStateMachine],
         shards: StatusSender,
         send: Callable[[NodeId, OwnerAnswer], None],
-        history: HistoryOptions,
     ) -> None:
         self.index: CatalogueIndex | None = None
         self.waiting: list[_Waiting] = []
         self._host = host
         self._shards = shards
         self._send = send
-        self._history = history
         self._table = TableId(0)
 
     def complete_index(self, table: TableId) -> CatalogueIndex | None:
@@ -74,9 +71,7 @@ class OwnerService:
 
     def _answer(self, index: CatalogueIndex, question: OwnerQuestion) -> OwnerAnswer:
         owners = tuple(map(index.owners, question.ids))
-        if not self._history.knows_groups:  # see COLLECTION_HISTORY
-            return OwnerAnswer(question, owners)
-        return OwnersAndMoves(question, owners, tuple(map(index.moved_at, question.ids)))
+        return OwnerAnswer(question, owners, tuple(map(index.moved_at, question.ids)))
 
     def _open(self, table: TableId) -> LocalReplica[ShardStateMachine] | None:
         """Return the local leader of the catalogue's shard, and make `index` belong to it."""

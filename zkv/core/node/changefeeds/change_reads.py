@@ -26,7 +26,6 @@ from zkv.core.node.changefeeds.timed_page import (
 from zkv.core.node.changefeeds.waiting_reads import ShardState, WaitingRead, WaitingReads
 from zkv.core.node.pending_requests import ReplyRoute
 from zkv.core.node.times.leader_times import LeaderTimes
-from zkv.core.protocol.features import COLLECTION_HISTORY, older_node
 from zkv.core.raft.replica import Role
 from zkv.core.shard.changefeed.messages import BeginChanges, Changes, ChangesBegun, ReadChanges
 from zkv.core.shard.changefeed.page import common_range, read_changes, wants_apps
@@ -35,7 +34,6 @@ from zkv.core.shard.changefeed.selection import Selection
 from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.large_values.messages import LargeValue
-from zkv.core.shard.large_values.read_groups import KnowsHeaders, in_pieces
 from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.records import TransactionId
@@ -240,16 +238,15 @@ class ChangeReads:
             self._reply(read.route, _history_gone(group, "the shard has kept no changes"))
             return True
         with_tenants = isinstance(group, ReadTimedChanges) and needs_tenants(group)
-        if with_tenants and (timed is None or not (machine.history.tenant_parts or self.options.knows_groups)):
-            detail = older_node(COLLECTION_HISTORY) if timed is not None else "the shard has no commit times"
-            self._reply(read.route, _unavailable(group, detail))
+        if with_tenants and timed is None:
+            self._reply(read.route, _unavailable(group, "the shard has no commit times"))
             return True
         is_selective = wanted_by(group) is not None or (bool(group.prefix) and timed is not None)
         if is_selective or (is_of_collection(group.prefix) and has_documents(self._follower, machine)):
             is_selective = True
             self._use_index(machine, read)
         is_kept = self._retention.demand(hosted, machine, group.keep_ms)
-        if is_kept and not machine.history.tenant_parts and (with_tenants or self._begins_with_tenants(timed)):
+        if is_kept and not machine.history.tenant_parts and (with_tenants or _begins_timed_feed(timed)):
             self._retention.demand_options(hosted, machine)
             is_kept = False
         if not is_kept or (timed is not None and not self._times.demand_marks(hosted, machine)):
@@ -274,15 +271,6 @@ class ChangeReads:
             reason, detail, retry_ms = refusal
             reply = Rejected(group.id, reason, EFFECT_NONE, detail, retry_ms=retry_ms)
         self._reply(read.route, reply)
-
-    def _begins_with_tenants(self, group: ReadTimedChanges | None) -> bool:
-        """Whether the request begins a feed, and the cluster may be able to give the shard its `tenant_parts`.
-
-        A feed of the whole table needs them for the tenants, and the user of an app needs them for its rights.
-        """
-        if group is None or group.position:
-            return False
-        return self.options.knows_groups or not (group.prefix or self.options.knows_protocol)
 
     def _use_index(self, machine: ShardStateMachine, read: WaitingRead) -> None:
         """Let the shard have an index. A read that it cannot serve yet extends it, which costs as much as its page."""
@@ -354,9 +342,6 @@ class ChangeReads:
             has_large = LargeValue in [type(value) for _, _, value in page.changes]
             if has_large and has_documents(self._follower, machine):
                 page = with_document_headers(page)
-            elif has_large and not isinstance(group, KnowsHeaders):
-                self._reply(read.route, in_pieces(group.id))
-                return True
             read.position = page.position
             if page.changes or page.position < now:
                 self._reply_if_permitted(read, page)
@@ -374,6 +359,11 @@ class ChangeReads:
             return 0, False
         is_leader = hosted.replica.role is Role.LEADER
         return hosted.replica.applied, is_leader
+
+
+def _begins_timed_feed(group: ReadTimedChanges | None) -> bool:
+    """Such a feed needs `tenant_parts`: that of the whole table for the tenants, and that of an app for its rights."""
+    return group is not None and not group.position
 
 
 def _may_need_tick(group: ReadChanges) -> bool:

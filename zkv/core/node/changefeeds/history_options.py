@@ -2,7 +2,6 @@
 
 from zkv.core.node.changefeeds.document_changes import has_documents
 from zkv.core.node.survey import StoredSettings
-from zkv.core.protocol.features import COLLECTION_HISTORY
 from zkv.core.protocol.settings import HISTORY_BYTES
 from zkv.core.shard.changefeed.dropped_groups import newest_groups
 from zkv.core.shard.changefeed.records import (
@@ -22,17 +21,10 @@ class HistoryOptions:
 
     def __init__(self, follower: MapFollower) -> None:
         self._follower = follower
-        self.knows_groups = False
-        self.knows_protocol = False
 
     def follow(self, settings: StoredSettings) -> None:
         """Take the node's knowledge of the cluster. The node calls this before its first turn."""
         self._settings = settings
-
-    def note_protocol(self, protocol: int) -> None:
-        """Note the protocol of the cluster. That of the members is not enough, because a merge passes options on."""
-        self.knows_protocol = True
-        self.knows_groups = self.knows_groups or protocol >= COLLECTION_HISTORY.since
 
     def added_to(self, entry: SetChangeRetention, machine: ShardStateMachine) -> SetChangeRetention:
         """Return the entry with the options that the shard lacks, or unchanged if there are none.
@@ -45,7 +37,7 @@ class HistoryOptions:
         is_of_documents = has_documents(self._follower, machine)
         separates = not history.separates_apps and is_of_documents
         fields = (entry.range_version, entry.keep_ms, entry.drop_to, separates, size if resizes else None)
-        if is_of_documents and self.knows_groups:
+        if is_of_documents:
             joins, drop = not history.tenant_parts, group_drop(machine)
             lists = history.index is not None and not history.dropped_groups.is_kept
             if joins or lists or drop is not None:

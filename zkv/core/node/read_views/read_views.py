@@ -22,8 +22,6 @@ from zkv.core.node.refusals import reject_reason
 from zkv.core.raft.ready import EntryId
 from zkv.core.raft.replica import ReadState, ReadTicket, Role
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
-from zkv.core.shard.large_values.read_groups import KnowsHeaders, in_pieces
-from zkv.core.shard.large_values.rows import has_header
 from zkv.core.shard.read_views.messages import (
     KEPT_MS,
     NOT_PAUSED,
@@ -255,9 +253,6 @@ class ReadViews:
             page = pin.shard.page(group.number)
         if page is None:
             self._reply(route, SnapshotRows(group.id, is_gone=True))
-            return
-        if not isinstance(group, KnowsHeaders | PageAfter) and any(has_header(row) for _, row in page[0]):
-            self._reply(route, in_pieces(group.id))
             return
         self._queued.count(route, sum([len(key) + len(row) for key, row in page[0]]))
         self._reply(route, SnapshotRows(group.id, *page))

@@ -20,12 +20,12 @@ EXPIRED: Final = 1
 EVICTED: Final = 2
 
 
-class ReadChanges(Message, tag=6, frozen=True, gc=False):
+class ReadChanges(Message, tag=23, frozen=True, gc=False):
     """Return the changes of the partition keys [start, end) from `position` on, in the order of their versions.
 
     If there are none, the leader waits for one until `budget_ms` has passed. An empty position means: from now on. The
     reply then comes at once and has no changes. `prefix` selects the user keys that begin with it. `keep_ms`: the shard
-    keeps further changes for at least this long after the last such request.
+    keeps further changes for at least this long after the last such request. A value of the reply can be a LargeValue.
     """
 
     id: Count
@@ -42,6 +42,10 @@ class ReadChanges(Message, tag=6, frozen=True, gc=False):
     def count(self) -> int:
         """The number of operations."""
         return 1
+
+
+class ReadCauses(ReadChanges, tag=41, frozen=True, gc=False):
+    """As ReadChanges. If a row has expired or was evicted, the reply is CausedChanges."""
 
 
 class BeginChanges(ReadChanges, tag=59, frozen=True, gc=False):

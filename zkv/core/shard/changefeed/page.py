@@ -3,13 +3,12 @@
 from zkv import limits
 from zkv.core.formats import apps
 from zkv.core.formats.documents import is_of_documents
-from zkv.core.shard.changefeed.messages import CausedChanges, Changes, ReadChanges
+from zkv.core.shard.changefeed.messages import CausedChanges, Changes, ReadCauses, ReadChanges
 from zkv.core.shard.changefeed.records import StoredChange, position_of, unpack_change, version_at
 from zkv.core.shard.changefeed.selection import Selection
 from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
 from zkv.core.shard.key_layout import SPACE_BYTES
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
-from zkv.core.shard.large_values.read_groups import ReadCauses
 from zkv.core.shard.state_machine import ShardStateMachine
 
 

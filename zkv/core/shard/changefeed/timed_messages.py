@@ -7,14 +7,13 @@ from msgspec import Meta
 from zkv import limits
 from zkv.core.commit_times import Time
 from zkv.core.message import Message
-from zkv.core.shard.changefeed.messages import Changes
-from zkv.core.shard.large_values.read_groups import ReadHeaderChanges
+from zkv.core.shard.changefeed.messages import Changes, ReadChanges
 
 _Prefix = Annotated[bytes, Meta(min_length=1, max_length=limits.KEY_BYTES_MAX)]
 
 
-class ReadTimedChanges(ReadHeaderChanges, tag=64, frozen=True, gc=False):
-    """As ReadHeaderChanges. A shard without commit times ignores the further fields, and the others reply TimedChanges.
+class ReadTimedChanges(ReadChanges, tag=64, frozen=True, gc=False):
+    """As ReadChanges. A shard without commit times ignores the further fields, and the others reply TimedChanges.
 
     With an empty position, `since` asks for a position before all changes from that time on. With `until`, the leader
     waits for a change only until the resolved time has reached it.

@@ -11,15 +11,14 @@ from msgspec import Meta
 
 from zkv import limits
 from zkv.core.message import Message
-from zkv.core.shard.commands import ClientIdBytes, Count, Key, Values
-from zkv.core.shard.large_values.read_groups import ReadHeadersWithTtl
+from zkv.core.shard.commands import ClientIdBytes, Count, GetWithTtl, Key, Values
 from zkv.ids import ShardId
 
 Keys = Annotated[tuple[Key, ...], Meta(max_length=limits.BATCH_OPERATIONS_MAX)]
 ALL_KEYS: Final[tuple[bytes, ...]] = ()
 
 
-class CachedRead(ReadHeadersWithTtl, tag=30, frozen=True, gc=False):
+class CachedRead(GetWithTtl, tag=30, frozen=True, gc=False):
     """A linearizable read that asks for grants. The reply is Granted, or Values if there are none."""
 
     holder: ClientIdBytes

@@ -101,8 +101,11 @@ class ResumeWrites(PinnedRequest, tag=10, frozen=True, gc=False):
     committed: tuple[TransactionId, ...]
 
 
-class SnapshotPage(PinnedRequest, tag=11, frozen=True, gc=False):
-    """Return page `number`, from 1 on: the next one, or the last one again if its reply was lost."""
+class SnapshotPage(PinnedRequest, tag=24, frozen=True, gc=False):
+    """Return page `number`, from 1 on: the next one, or the last one again if its reply was lost.
+
+    A row of the reply can have the flag LARGE_HEADER.
+    """
 
     number: Annotated[int, Meta(ge=1, le=2**62)]
 

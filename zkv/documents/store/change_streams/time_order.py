@@ -104,7 +104,8 @@ class TimeOrder:
         shared = commit if start.prefix else [one for one in each(commit) if not app_of(one.key)]
         self._counts_tenants = not start.prefix and (bool(places) or len(shared) < len(commit))
         is_begun = start.passed > 0 and commit[0].time == start.time
-        if is_begun and self._counts_tenants and not start.counts_tenants and shared:  # see COLLECTION_HISTORY
+        # A stored token of an earlier release has counted the events without those of tenants.
+        if is_begun and self._counts_tenants and not start.counts_tenants and shared:
             for change in set(commit) - set(shared):
                 self._feed.release(change)
             commit, places, self._counts_tenants = shared, {}, False

@@ -139,7 +139,7 @@ class IndexMigration:
         collection = yield from self._state.catalogue.current(self._namespace)
         if collection is None:
             return []
-        names = [one.name for one in (yield from rebuilds.due(collection)) if awaits_ranking(one)]
+        names = [one.name for one in rebuilds.outdated(collection) if awaits_ranking(one)]
         inexact = [one.name for one in collection.indexes if one.is_approximate and one.is_unique]
         if inexact and writes:
             yield from self._make_exact()

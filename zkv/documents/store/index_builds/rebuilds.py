@@ -10,7 +10,6 @@ library, or after a `collMod`.
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.index_library_versions import (
-    as_ranked,
     awaits_ranking,
     failure_of,
     is_outdated,
@@ -18,7 +17,6 @@ from zkv.documents.store.catalogue.index_library_versions import (
 )
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds.builds import begin_build
-from zkv.documents.store.index_builds.text_forms import may_rank
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.requests import Steps
@@ -30,15 +28,9 @@ def outdated(collection: Collection) -> list[Index]:
     return found if all(one.is_ready for one in collection.indexes) else []
 
 
-def due(collection: Collection) -> Steps[list[Index]]:
-    """The `outdated` indexes, without those whose only gain would be a form that the cluster does not allow yet."""
-    found = outdated(collection)
-    return found if all(map(is_outdated, found)) or (yield from may_rank()) else list(filter(is_outdated, found))
-
-
 def renew(state: StoreState, collection: Collection) -> Steps[None]:
-    """Rebuild the indexes that are `due`, one at a time. Raises DocumentError if one fails, as for duplicate keys."""
-    for number in [index.number for index in (yield from due(collection))]:
+    """Rebuild the `outdated` indexes, one at a time. Raises DocumentError if one fails, as for duplicate keys."""
+    for number in [index.number for index in outdated(collection)]:
         current = yield from state.catalogue.follow(collection)
         old = current.index_numbered(number) if current is not None else None
         if current is None or old is None or old not in outdated(current):
@@ -51,7 +43,6 @@ def _replace(state: StoreState, collection: Collection, old: Index) -> Steps[Non
     if number > limits.COLLECTION_INDEXES_MAX:
         return
     new = old._replace(number=number, build=number, is_ready=False, is_multikey=False, library=library)
-    new = as_ranked(new) if awaits_ranking(old) else new  # `due` has asked for the permission
     try:
         yield from begin_build(state, collection, [new._replace(failed_renewal=())])
     except DocumentError as error:

@@ -15,7 +15,6 @@ from zkv.documents.store.catalogue.outlines import Outline, outlines_in
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.templates import BLANK, Template, TemplateIndex, read_template, template_key
 from zkv.documents.store.index_builds.declarations import Specs, definitions
-from zkv.documents.store.index_builds.text_forms import in_best_form
 from zkv.documents.store.indexes.declared import (
     fingerprint,
     is_enforced,
@@ -39,7 +38,7 @@ class Wanted(NamedTuple):
 
 def replace_template(state: StoreState, namespace: Namespace, wanted: Wanted, *, prune: bool) -> Steps[None]:
     """Store the declarations of a migration. Raises DocumentError if its indexes are invalid."""
-    indexes = yield from _in_best_form(_defined(wanted.specs, is_migrated=True))
+    indexes = _ranked(_defined(wanted.specs, is_migrated=True))
     declared = {fingerprint(one.definition) for one in indexes}
 
     def replaced(old: Template) -> Template:
@@ -72,7 +71,7 @@ def add_to_template(state: StoreState, namespace: Namespace, wanted: Wanted) -> 
         return old._replace(records=old.records or wanted.records, outlines=tuple(outlines.values()))
 
     if extended(recent.template) != recent.template:
-        indexes = yield from _in_best_form(indexes)
+        indexes = _ranked(indexes)
         yield from _change(state, namespace, extended)
     (yield from placements.recent_template(namespace)).offered.add((key, wanted.outlines))
 
@@ -122,9 +121,8 @@ def _defined(specs: Specs, *, is_migrated: bool) -> tuple[TemplateIndex, ...]:
     return tuple(found)
 
 
-def _in_best_form(indexes: tuple[TemplateIndex, ...]) -> Steps[tuple[TemplateIndex, ...]]:
-    defined = yield from in_best_form([one.definition for one in indexes])
-    return tuple(one._replace(definition=index) for one, index in zip(indexes, defined, strict=True))
+def _ranked(indexes: tuple[TemplateIndex, ...]) -> tuple[TemplateIndex, ...]:
+    return tuple(one._replace(definition=as_ranked(one.definition)) for one in indexes)
 
 
 def _change(state: StoreState, namespace: Namespace, change: Callable[[Template], Template]) -> Steps[None]:

@@ -16,7 +16,6 @@ from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.leases import Lease
 from zkv.documents.store.catalogue.rotation import Rotation
 from zkv.documents.store.catalogue.state import StoreState
-from zkv.documents.store.index_builds.text_forms import may_rank
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.keys import CATALOGUE_NAMES, name_key
 from zkv.documents.store.layout.parallel import each
@@ -50,7 +49,6 @@ class Upkeep:
         self._is_on_duty = app is None
         self._partitions: list[str] = []  # of the apps that have tenants, and whose leases this process has
         self._with_tenants: list[str] = []
-        self._may_rank = False
         self._renewed: set[str] = set()  # partitions
         names = CATALOGUE_NAMES if app is None else name_key(app, "")
         schedule = ExpirySchedule(names)
@@ -112,11 +110,7 @@ class Upkeep:
         """Rebuild the indexes that an older library has built. No worker does that.
 
         A new gateway can have brought a newer library, so it looks once at all collections. Later indexes have records.
-        It looks again when an upgrade has ended.
         """
-        if self._with_tenants and not self._may_rank and (yield from may_rank()):
-            self._may_rank = True
-            self._renewed.clear()
         partitions = [one for app in self._with_tenants for one in apps.partitions(app)]
         unseen = [one for one in partitions if one not in self._renewed]
         yield from each([tenant_upkeep.renew_recorded(self._state, partitions), *map(self._renew_in, unseen)])

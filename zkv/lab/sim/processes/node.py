@@ -313,7 +313,7 @@ class SimNode(StatefulProcess):
                     tuple(batch if self.flipped_blocks is None else map(self.flipped_blocks.pass_on, batch)),
                     link,
                     self.host.now_ms,
-                    self.node.links.echo_timestamps(node) if self.node.links.protocol_of(node) else (0, 0),
+                    self.node.links.echo_timestamps(node),
                     versions.PROTOCOL_VERSION,
                 )
                 requests = any(isinstance(message, Forward | ForwardReply | BulkPiece) for message in batch)

@@ -15,7 +15,6 @@ EXCEPTIONS = (
     "lua-cmsgpack 0.4.0",
     '"it needs a gateway of zkv 0.7.0"',  # old index rows have this text
     '"zkv 0.9.0 and "',  # index rows have this text, and the error of an earlier release shows it
-    "only a client of release 0.3.0 or later",  # clients recognize a refusal by this text
 )
 
 

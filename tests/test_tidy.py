@@ -64,6 +64,7 @@ TOP_LEVEL |= {"zkv/worker/attempt.py"}
 ENTRY_POINTS = {
     "zkv.__main__",
     "zkv.backup.failed_service",
+    "zkv.core.protocol.features",  # a table that only comments cite, while no feature needs a comparison
     "zkv.deploy.first_user",
     "zkv.server.restarter",
     "zkv.gateway.redis.commands.scripts.worker_main",

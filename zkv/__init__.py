@@ -113,7 +113,7 @@ if TYPE_CHECKING:
     from zkv.documents.store.reading.paging import Page
     from zkv.testing.local_node import LocalClient, start_local
 
-__version__ = "0.9.0"
+__version__ = "0.10.0"
 
 __all__ = [
     "ASGITenants",

@@ -9,9 +9,21 @@ from random import Random
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec import msgpack
+from msgspec.structs import replace
 
-from zkv.backup.format import ArchivedRow, ArchivedTable, ArchiveWriter, Header, LargePart, read_archive
+from zkv.backup.format import (
+    ArchivedRow,
+    ArchivedTable,
+    ArchiveWriter,
+    Header,
+    LargePart,
+    TenantHeader,
+    extended_header,
+    read_archive,
+)
 from zkv.cli.file_progress import writing
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shardmap.messages import Partitioner
 from zkv.errors import InvalidRequest
 
@@ -43,6 +55,28 @@ def read(data: bytes) -> list[tuple[int, tuple[ArchivedRow, ...]]]:
 
 def test_archive_returns_tables_and_rows() -> None:
     assert read(archive()) == list(PIECES)
+
+
+@pytest.mark.rule(28)
+@pytest.mark.parametrize(("finished", "version"), [(0, b"3"), (PROTOCOL_VERSION, b"4")])
+@pytest.mark.parametrize(
+    ("header", "fields"),
+    [
+        (HEADER, 5),
+        (extended_header(HEADER, (), {"hot_ms": 1}), 6),
+        (TenantHeader(1, 0, TABLES, app="a", tenant="t"), 7),
+    ],
+    ids=["plain", "settings", "tenant"],
+)
+def test_backup_has_the_last_releases_form_until_the_finish(
+    header: Header, fields: int, finished: int, version: bytes
+) -> None:
+    file, header = io.BytesIO(), replace(header, finished=finished)
+    ArchiveWriter(file, header).close()
+    magic, _, pieces = file.getvalue().partition(b"\n")
+    stored = msgpack.decode(zlib.decompressobj().decompress(pieces[8:]))
+    assert (magic, len(stored)) == (b"zkv backup " + version, fields + bool(finished))
+    assert read_archive(io.BytesIO(file.getvalue()))[0] == header
 
 
 @given(st.integers(0, len(archive()) - 1))
@@ -77,7 +111,7 @@ def test_other_file_is_named() -> None:
     with pytest.raises(InvalidRequest, match="not a backup"):
         read(b"key\tvalue\n" * 100)
     with pytest.raises(InvalidRequest, match="another format version"):
-        read(archive().replace(b"backup 3", b"backup 4"))
+        read(archive().replace(b"backup 3", b"backup 5"))
 
 
 def test_error_for_a_missing_folder_names_the_file_as_given(tmp_path: Path) -> None:

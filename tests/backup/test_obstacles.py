@@ -6,9 +6,11 @@ from typing import Any
 
 import pytest
 
-from zkv.backup.format import ArchivedTable
-from zkv.backup.obstacles import TableSize, require_disk_space
-from zkv.core.shardmap.messages import Partitioner
+from zkv.backup.format import ArchivedTable, Header
+from zkv.backup.obstacles import TableSize, require_disk_space, require_finished
+from zkv.backup.restoring import Restore
+from zkv.core.protocol.versions import PROTOCOL_VERSION
+from zkv.core.shardmap.messages import MapSnapshot, Partitioner, with_finished
 from zkv.errors import NotPossible
 from zkv.monitoring.process_status import NodeStatus, ReplicaStatus
 
@@ -67,3 +69,14 @@ def test_drop_on_a_full_disk_must_free_enough_to_end_that_state(freed: int, fits
     tables = {ArchivedTable("dropped", Partitioner.HASH, 0, b"", 1, ()): TableSize(rows=1_000, saved=100)}
     with nullcontext() if fits else pytest.raises(NotPossible, match="too full"):
         require_disk_space(MAP, dict.fromkeys(NODES, status), tables, ["dropped"])
+
+
+@pytest.mark.rule(28)
+def test_backup_of_a_finished_cluster_waits_for_the_finish() -> None:
+    unfinished = MapSnapshot(1, 1, 1, (), (), (), (), ())
+    header = Header(1, 1, (), finished=PROTOCOL_VERSION)
+    client: Any = SimpleNamespace(shard_map=lambda: unfinished)
+    with pytest.raises(NotPossible, match="run `zkv upgrade finish`"):
+        Restore(client, SimpleNamespace(header=header), 1, replace=False)
+    require_finished(with_finished(unfinished, PROTOCOL_VERSION), header)
+    require_finished(unfinished, Header(1, 1, ()))

@@ -12,7 +12,7 @@ import pytest
 from msgspec import structs
 
 import zkv
-from tests.core.coordinator.fake_cluster import serving_cluster
+from tests.core.coordinator.unfinished import unfinished_cluster
 from tests.monitoring.clusters import NODES, answers_of, gateway, state_with
 from zkv.cli import options
 from zkv.cli.cluster import status, upgrade_command
@@ -28,7 +28,7 @@ class Scene:
     """A cluster of this release. The commands of `run` talk to it."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-        self.fake = serving_cluster(*NODES)
+        self.fake = unfinished_cluster(*NODES)
         self.releases: dict[str, str] = {}
         self.dead: list[str] = []
         self.gateways: list[Gateway] | None = []
@@ -63,9 +63,10 @@ def scene(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -
     return Scene(monkeypatch, capsys)
 
 
-def test_cluster_of_this_release_passes_the_check(scene: Scene) -> None:
+def test_status_names_the_command_until_it_has_run(scene: Scene) -> None:
+    assert "`zkv upgrade finish`" in json.loads(scene.run("status", "--json")[1])["upgrade"]
     code, output = scene.run("upgrade", "finish")
-    assert (code, "The upgrade is finished" in output) == (0, True)
+    assert (code, "The upgrade is finished, and has enabled data format" in output) == (0, True)
     assert json.loads(scene.run("upgrade", "finish", "--json")[1]) == {"finished": True, "enabled": []}
     assert json.loads(scene.run("status", "--json")[1])["upgrade"] is None
 

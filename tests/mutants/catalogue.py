@@ -50,6 +50,7 @@ from tests.mutants import (
     transaction_faults,
     turn_faults,
     twin_faults,
+    upgrade_faults,
     watch_faults,
 )
 from tests.mutants.mutant import Mutant
@@ -83,6 +84,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *task_faults.FAULTS,
     *tenant_faults.FAULTS,
     *report_faults.FAULTS,
+    *upgrade_faults.FAULTS,
     *watch_faults.FAULTS,
     *age_faults.FAULTS,
     *large_value_faults.FAULTS,

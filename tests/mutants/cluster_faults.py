@@ -78,15 +78,6 @@ FAULTS = (
         why="the simulation of capacity finds it with one move",
     ),
     Mutant(
-        "replica moved to a node with an older protocol",
-        "28",
-        "the node cannot read the new entries of the shard's log",
-        (Edit("zkv/core/coordinator/nodes/node_eligibility.py", " and node not in self._outdated", ""),),
-        seeds=0,
-        tests=("tests/core/coordinator/test_upgrade.py",),
-        why="the simulator runs one version",
-    ),
-    Mutant(
         "versions begin again after a drop",
         "37",
         "a cached row or a fencing token of the dropped table matches a row of the new one",

@@ -46,13 +46,4 @@ FAULTS = (
         tests=_TESTS,
         why="the upload must be applied between the leader's own check and the split",
     ),
-    Mutant(
-        "header is returned as the value",
-        "56",
-        "a client of protocol 9 reads a wrong value",
-        (Edit("zkv/core/node/read_service.py", "and any(map(has_header, rows)):", "and False:"),),
-        seeds=0,
-        tests=_TESTS,
-        why="the simulator's clients accept headers",
-    ),
 )

@@ -5,12 +5,11 @@ import pytest
 from tests.sim.group_cluster import GroupCluster
 from zkv.core.client.admin import add_coordinator
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.coordinator_group import CoordinatorHello, CoordinatorInfo, NodeAddresses, NotLeader
-from zkv.core.protocol.features import OLDEST_PROTOCOL
+from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import MapDelta, NodeState
-from zkv.ids import NodeId, ReplicaId
+from zkv.ids import NodeId
 from zkv.lab.sim.environment.network import both_ways
 from zkv.lab.sim.environment.world import SECOND
 
@@ -113,21 +112,6 @@ def test_coordinator_with_lost_disk_never_votes() -> None:
     assert lost.core.hosted is not None
     assert lost.core.hosted.replica.id > 100, "the new replica has an unused id"
     group.wait_until(lambda: lost.map_version == group.map.version)
-
-
-def test_older_coordinator_cannot_join_an_upgraded_group() -> None:
-    """It could not read the recorded protocol of the cluster."""
-    group = GroupCluster()
-    core, info = group.leader.core, CoordinatorInfo(NodeId("older"), "older:1", "older:2")
-    group.cluster.network.connect("older", lambda arrival: None)
-    group.client.send_admin(add_coordinator(info.name, info.address, info.publish), 20_000, group.results.append)
-    group.wait_until(lambda: info.name in core.state.coordinators)
-    for protocol, learners in ((OLDEST_PROTOCOL - 1, []), (OLDEST_PROTOCOL, [info.name])):
-        core.receive(b"x", CoordinatorHello(info.name, 7, protocol, info, ReplicaId(0), (info,)))
-        is_logged = any(f"refused coordinator older: it speaks protocol {protocol}" in line for line in core.events())
-        group.run_for(500)
-        assert [member.node for member in core.hosted.replica.membership.learners] == learners
-        assert is_logged == (not learners)
 
 
 @pytest.mark.slow

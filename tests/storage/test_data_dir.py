@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.errors import StorageError
 from zkv.storage import data_dir as data_dir_module
 from zkv.storage.data_dir import FORMAT, DataDir
@@ -135,10 +136,10 @@ def second_to_third(path: Path) -> None:
 
 
 def test_old_format_is_migrated_step_by_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(data_dir_module, "FORMAT", 1)
+    monkeypatch.setattr(data_dir_module, "FORMAT", 2)
     incarnation = create_joined(tmp_path, 99)
-    monkeypatch.setattr(data_dir_module, "FORMAT", 3)
-    monkeypatch.setattr(data_dir_module, "MIGRATIONS", {1: first_to_second, 2: second_to_third})
+    monkeypatch.setattr(data_dir_module, "FORMAT", 4)
+    monkeypatch.setattr(data_dir_module, "MIGRATIONS", {1: first_to_second, 2: second_to_third, 3: pytest.fail})
     for _ in range(2):
         data_dir = open_dir(tmp_path)
         assert (data_dir.incarnation, data_dir.cluster) == (incarnation, 99)
@@ -150,7 +151,7 @@ def test_old_format_is_migrated_step_by_step(tmp_path: Path, monkeypatch: pytest
 
 
 def test_format_1_is_upgraded_and_then_refused_by_old_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(data_dir_module, "FORMAT", 1)
+    monkeypatch.setattr(data_dir_module, "FORMAT", 2)
     incarnation = create_joined(tmp_path, 99)
     monkeypatch.undo()
     data_dir = open_dir(tmp_path)
@@ -165,14 +166,14 @@ def test_interrupted_migration_resumes_at_the_same_step(tmp_path: Path, monkeypa
         del path
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(data_dir_module, "FORMAT", 1)
+    monkeypatch.setattr(data_dir_module, "FORMAT", 2)
     incarnation = create_joined(tmp_path)
-    monkeypatch.setattr(data_dir_module, "FORMAT", 3)
-    monkeypatch.setattr(data_dir_module, "MIGRATIONS", {1: first_to_second, 2: interrupted})
+    monkeypatch.setattr(data_dir_module, "FORMAT", 4)
+    monkeypatch.setattr(data_dir_module, "MIGRATIONS", {1: first_to_second, 2: interrupted, 3: pytest.fail})
     with pytest.raises(KeyboardInterrupt):
         open_dir(tmp_path)
     assert json.loads((tmp_path / "identity.json").read_text())["format"] == 2
-    monkeypatch.setattr(data_dir_module, "MIGRATIONS", {1: first_to_second, 2: second_to_third})
+    monkeypatch.setattr(data_dir_module, "MIGRATIONS", {1: first_to_second, 2: second_to_third, 3: pytest.fail})
     data_dir = open_dir(tmp_path)
     assert data_dir.incarnation == incarnation
     data_dir.close()
@@ -187,7 +188,7 @@ def test_full_disk_delays_migration_and_leaves_no_file(
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     with monkeypatch.context() as older:
-        older.setattr(data_dir_module, "FORMAT", 1)
+        older.setattr(data_dir_module, "FORMAT", 2)
         incarnation = create_joined(tmp_path)
     before = sorted(path.name for path in tmp_path.iterdir())
     with monkeypatch.context() as full:
@@ -201,13 +202,37 @@ def test_full_disk_delays_migration_and_leaves_no_file(
 
 
 def test_format_before_the_oldest_migration_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(data_dir_module, "FORMAT", 1)
+    monkeypatch.setattr(data_dir_module, "FORMAT", 2)
     create_joined(tmp_path)
     monkeypatch.setattr(data_dir_module, "FORMAT", 4)
     monkeypatch.setattr(data_dir_module, "MIGRATIONS", {1: first_to_second, 3: second_to_third})
     with pytest.raises(StorageError, match=r"is of format 1; this version of zkv reads 3 to 4"):
         open_dir(tmp_path)
     assert_refused_unchanged(tmp_path)
+
+
+@pytest.mark.rule(28)
+@pytest.mark.parametrize("is_new", [False, True])
+def test_last_release_opens_a_directory_until_the_upgrade_is_finished(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, is_new: bool
+) -> None:
+    def format_after(finished: int) -> int:
+        data_dir = open_dir(tmp_path)
+        data_dir.follow_finished(finished)
+        data_dir.close()
+        return json.loads((tmp_path / "identity.json").read_text())["format"]
+
+    def refuse(*_: object) -> int:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    with monkeypatch.context() as older:
+        older.setattr(data_dir_module, "FORMAT", FORMAT if is_new else 5)
+        create_joined(tmp_path)
+    assert [format_after(0), format_after(PROTOCOL_VERSION - 1)] == [FORMAT - 1, FORMAT - 1]
+    with monkeypatch.context() as full:
+        full.setattr(os, "pwritev", refuse)
+        assert format_after(PROTOCOL_VERSION) == FORMAT - 1
+    assert [format_after(PROTOCOL_VERSION), format_after(0)] == [FORMAT, FORMAT]
 
 
 @pytest.mark.parametrize("content", ["", "{", '{"format": 1}', '{"format": "1"}', "[]"])

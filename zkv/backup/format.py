@@ -5,7 +5,8 @@ msgpack, compressed by zlib. The checksum is a CRC-32 that continues from the pi
 moved piece is found, too. The first message is the Header, the last one the End. All others have rows.
 
 A large value is a sequence of `LargePart`. The backup of a single tenant begins with a TenantHeader. Files of the
-versions 1 and 2 have a subset of these messages, so they are read in the same way.
+versions 1 and 2 have a subset of these messages, so they are read in the same way. Version 4 adds `Header.finished`.
+It is written only after `zkv upgrade finish`, because the last release refuses it.
 
 If _HAS_SIZES follows the compressed Header within its piece, each later piece ends with a PieceSize. A check of the
 backup then need not decompress the rows. The tuned settings can follow _HAS_SIZES, as a map in msgpack.
@@ -24,19 +25,21 @@ from typing import Annotated, BinaryIO, Final, NamedTuple, cast
 
 import msgspec
 from msgspec import Meta
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from zkv import limits
 from zkv.core.access.rules import AnyUser, Role
 from zkv.core.message import Message
+from zkv.core.protocol.new_forms import BACKUPS
 from zkv.core.protocol.quotas import Quota
 from zkv.core.shard.commands import Bound, Count, Key, Value
 from zkv.core.shard.key_layout import ROW_HEADER_BYTES
 from zkv.core.shardmap.messages import Name, Partitioner
 from zkv.errors import InvalidRequest
 
-MAGIC: Final = b"zkv backup 3\n"
-READABLE_MAGICS: Final = (b"zkv backup 1\n", b"zkv backup 2\n", MAGIC)
+MAGIC: Final = b"zkv backup 4\n"
+_UNFINISHED_MAGIC: Final = b"zkv backup 3\n"
+READABLE_MAGICS: Final = (b"zkv backup 1\n", b"zkv backup 2\n", _UNFINISHED_MAGIC, MAGIC)
 _NAME: Final = b"zkv backup "
 _LEVEL: Final = 1  # of zlib; higher ones are several times slower
 _SAMPLE_BYTES: Final = 32 * 1024  # show whether to compress the rest, which takes most of the time of a backup
@@ -73,11 +76,17 @@ class ArchivedAccess(Message, frozen=True, gc=False):
     roles: tuple[Role, ...] = ()
 
 
-class Header(Message, tag=1, frozen=True, gc=False):
+class _Finished(Message, kw_only=True, frozen=True, gc=False):
+    """As a keyword, this field is the last one of each kind of header."""
+
+    finished: int = 0
+
+
+class Header(_Finished, tag=1, frozen=True, gc=False):
     """The first message of a backup, which lists its tables and users.
 
     `created_s` is the time of the backup in seconds since 1970. `newest` is an upper bound for the versions of all rows
-    at that time.
+    at that time. `finished` is the finished protocol of the cluster, so the rows can have the `new_forms` up to it.
     """
 
     created_s: int
@@ -107,7 +116,8 @@ class TenantHeader(Header, tag=10, frozen=True, gc=False):
 
 def extended_header(header: Header, quotas: tuple[Quota, ...], settings: dict[str, int]) -> Header:
     """Return a header that has the tables and users of `header`, and these quotas and settings."""
-    return HeaderWithSettings(header.created_s, header.newest, header.tables, header.access, quotas, settings)
+    common = (header.created_s, header.newest, header.tables, header.access)
+    return HeaderWithSettings(*common, quotas, settings, finished=header.finished)
 
 
 class ArchivedRow(Message, frozen=True, gc=False):
@@ -189,9 +199,12 @@ class ArchiveWriter:
         suffix = _HAS_SIZES
         if isinstance(header, HeaderWithSettings):
             suffix += _encode(header.settings)
-            header = HeaderWithQuotas(header.created_s, header.newest, header.tables, header.access, header.quotas)
-        file.write(MAGIC)
-        self._store(_compressed(_encode(header)) + suffix)
+            common = (header.created_s, header.newest, header.tables, header.access)
+            header = HeaderWithQuotas(*common, header.quotas, finished=header.finished)
+        is_new = BACKUPS.is_allowed(header.finished)
+        file.write(MAGIC if is_new else _UNFINISHED_MAGIC)
+        fields = header if is_new else (header.__struct_config__.tag, *astuple(header)[:-1])
+        self._store(_compressed(_encode(fields)) + suffix)
 
     def write(self, table: int, rows: tuple[ArchivedRow, ...]) -> None:
         """Write one piece with rows of the table that has the index `table` in the header."""

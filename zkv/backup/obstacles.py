@@ -13,13 +13,14 @@ import msgspec
 
 import zkv
 from zkv import limits
-from zkv.backup.format import ArchivedTable, Content, PieceSize, bytes_in
+from zkv.backup.format import ArchivedTable, Content, Header, PieceSize, bytes_in
+from zkv.core.protocol.new_forms import NewForm
 from zkv.core.protocol.quotas import Quota
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
 from zkv.core.shardmap.copies import DAMAGE_ADVICE
 from zkv.core.shardmap.lost_disks import is_lost
-from zkv.core.shardmap.messages import MapSnapshot
+from zkv.core.shardmap.messages import MapSnapshot, finished_in
 from zkv.core.shardmap.shard_map import ShardMap, is_live
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.errors import NotPossible, QuotaExceeded, Unavailable
@@ -50,6 +51,11 @@ class TableSize:
     def on_disk(self) -> int:
         """A low estimate of the disk space for one replica. Backups are compressed better than an engine's files."""
         return min(self.rows, self.saved)
+
+
+def require_finished(shard_map: MapSnapshot, header: Header) -> None:
+    """Raise NotPossible if the backup can have forms that the cluster may not store yet (rule 28)."""
+    NewForm(header.finished, "the restore of this backup").require(finished_in(shard_map))
 
 
 def require_quotas(quotas: Iterable[Quota], sizes: Mapping[str, TableSize]) -> None:

@@ -170,7 +170,9 @@ class Restore:
 
     def __init__(self, client: zkv.Client, checked: Checked, timeout_s: float, *, replace: bool) -> None:
         self._client, self._checked, self._timeout_s, self._replace = client, checked, timeout_s, replace
-        existing = {info.name for info in client.shard_map().tables}
+        shard_map = client.shard_map()
+        obstacles.require_finished(shard_map, checked.header)
+        existing = {info.name for info in shard_map.tables}
         present = [table for table in checked.tables.values() if table.name in existing]
         self._usable = {table.name for table in present if not replace and self._is_usable(table)}
         self._dropped = [table.name for table in present if table.name not in self._usable]

@@ -29,10 +29,10 @@ Write = Callable[[Content], object]
 _NO_TASK: Final = "saved"  # its row shows that the backup has all rows of the last ticks, even if there is none
 
 
-def header_for(tenant: Tenant, created_s: int) -> TenantHeader:
+def header_for(tenant: Tenant, created_s: int, finished: int) -> TenantHeader:
     """Build the header of a tenant's backup. No version matters, because a restore gives all rows new keys."""
     table = ArchivedTable(apps.TABLE, Partitioner.RANGE, 0, DELIMITER, 0, ())
-    return TenantHeader(created_s, 0, (table,), app=tenant.app, tenant=tenant.name)
+    return TenantHeader(created_s, 0, (table,), app=tenant.app, tenant=tenant.name, finished=finished)
 
 
 def save_tenant(tenant: Tenant, write: Write) -> Steps[None]:

@@ -35,7 +35,7 @@ def majority_problems(state: ClusterState) -> Iterator[Problem]:
     """Yield a problem for each zone and machine with majorities that the serving nodes could avoid.
 
     It is a failure only if the balancer ends it, which needs a zone or machine for each replica, and equal releases:
-    no replica moves to an older node. Otherwise `zkv health --wait` would wait in vain.
+    an older coordinator moves no replica to an older node. Otherwise `zkv health --wait` would wait in vain.
     """
     voters = _voters(state)
     is_mixed = len({status.version for status in state.answers.values() if status.version}) > 1

@@ -9,11 +9,16 @@ from zkv.monitoring.gateways import TABLE
 
 
 def reminder(state: ClusterState) -> str | None:
-    """Return a line of advice if the releases are mixed, and otherwise None. The cluster is healthy even so."""
+    """Return a line of advice during an upgrade, and otherwise None. The cluster is healthy even so."""
     releases = _releases(state)
     newest = max(releases.values(), key=_number, default="")
     if older := _older(releases, newest):
         return f"the releases are mixed: upgrade {older} to {newest}"
+    if (
+        state.map.finished < versions.PROTOCOL_VERSION
+        and state.coordinator.cluster_protocol >= versions.PROTOCOL_VERSION
+    ):
+        return "it is not finished: each process can return to the last release until `zkv upgrade finish`"
     return None
 
 

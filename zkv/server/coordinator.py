@@ -240,12 +240,13 @@ class CoordinatorProcess:
     def run_background_work(self, now_ms: int) -> None:
         """Let the store flush its engine, shorten the log and check the free space.
 
-        It also stores the cluster's id in the data directory once there is one.
+        It also stores the cluster's id in the data directory once there is one, and the end of an upgrade.
         """
         report_left_out_lines()
         cluster = self.core.state.map.cluster
         if cluster and not self.store.data_dir.cluster:
             self.store.data_dir.set_cluster(cluster)
+        self.store.data_dir.follow_finished(self.core.state.map.finished)
         self._needs_turn = self.store.run_background_work(self.core.host, now_ms, idle=not self._has_input)
 
     def _metrics(self) -> dict[str, int | float | str | dict[str, str]]:

@@ -12,7 +12,10 @@
   log/  rows/     the segments of the log, the files of the engine
   +2/  +3/        the data directories of the further nodes of `zkv node --nodes`
 
-The format number covers all files. A directory that is refused for any reason stays unchanged.
+The format number covers all files. Until the cluster's upgrade is finished, a directory has the format before FORMAT,
+also a new one, so that the last release can open it (rule 28).
+
+A directory that is refused for any reason stays unchanged.
 """
 
 import contextlib
@@ -29,13 +32,14 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from zkv.core.protocol.new_forms import DATA_DIRECTORIES
 from zkv.errors import StorageError
 from zkv.storage.disk import FULL, Disk, storage_error
 from zkv.storage.errors import REJOIN_ADVICE, CorruptionError, DiskFull
 from zkv.storage.open_engine import stored_kind
 from zkv.storage.segment_file import SUFFIX, add_room_for_end_marks
 
-FORMAT = 10
+FORMAT = 11
 SALVAGED_ROWS: Final = "rows.new"
 Migration = Callable[[Path], None]
 
@@ -109,8 +113,8 @@ class DataDir:
     def open(cls, path: Path, *, name: str, role: str, audit_log: Path | None = None) -> "DataDir":
         """Lock the directory at `path`. An empty or missing one is initialized for `name`.
 
-        A directory of an older format is upgraded, and other users lose their permissions on it. One that has only the
-        `audit_log` of this process counts as empty.
+        A directory of an older format is upgraded to that of the last release, and other users lose their permissions
+        on it. One that has only the `audit_log` of this process counts as empty.
 
         Raises StorageError if it is in use, foreign, unreadable or of a format that this release cannot read. Raises
         CorruptionError if files are missing or a flush failed here before. Nothing is written to a refused directory,
@@ -125,7 +129,7 @@ class DataDir:
             raise _unusable_error(path, error) from error
         try:
             existing = _check_owner(path, owner, audit_log)  # again: under the lock, no other process can change it
-            identity = _initialize(path, owner) if existing is None else _migrate(path, existing)
+            identity = _initialize(path, owner) if existing is None else _migrate(path, existing, FORMAT - 1)
         except BaseException:
             os.close(lock)
             raise
@@ -170,6 +174,15 @@ class DataDir:
         identity = msgspec.structs.replace(self._identity, cluster=cluster)
         _store_identity(self.path, identity)
         self._identity = identity
+
+    def follow_finished(self, finished: int) -> None:
+        """Give the directory this release's format, if the cluster's `finished` protocol allows that.
+
+        On a full disk, the format stays until a later call. Raises StorageError.
+        """
+        if self._identity.format < FORMAT and DATA_DIRECTORIES.is_allowed(finished):
+            with contextlib.suppress(DiskFull):
+                self._identity = _migrate(self.path, self._identity, FORMAT)
 
     def free_bytes(self) -> int:
         """Free bytes on its disk that this process may use. Raises StorageError if the directory is lost."""
@@ -355,15 +368,15 @@ def _refuse_foreign_files(path: Path, audit_log: Path | None) -> None:
 
 
 def _initialize(path: Path, owner: DirOwner) -> DataDirIdentity:
-    identity = DataDirIdentity(FORMAT, owner.role, owner.name, secrets.randbelow(2**63 - 1) + 1, 0)
+    identity = DataDirIdentity(FORMAT - 1, owner.role, owner.name, secrets.randbelow(2**63 - 1) + 1, 0)
     _store_identity(path, identity)
     Disk().sync_directory(path.absolute().parent)
     return identity
 
 
-def _migrate(path: Path, identity: DataDirIdentity) -> DataDirIdentity:
-    """Upgrade a directory to the current format, one step at a time. Each step is on disk before the next begins."""
-    while identity.format < FORMAT:
+def _migrate(path: Path, identity: DataDirIdentity, wanted: int) -> DataDirIdentity:
+    """Upgrade a directory to the `wanted` format, one step at a time. Each step is on disk before the next begins."""
+    while identity.format < wanted:
         MIGRATIONS[identity.format](path)
         identity = msgspec.structs.replace(identity, format=identity.format + 1)
         _store_identity(path, identity)

@@ -38,7 +38,7 @@ from zkv.core.protocol.quotas import (
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.protocol.spreading import SpreadAnswer
 from zkv.core.protocol.tenants import TenantUseRequest
-from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
+from zkv.core.shardmap.messages import AnyDelta, CoordinatorAddresses, MapVersion
 from zkv.errors import BadFrame
 from zkv.wire.version_handshake import AnyHello, decode_incompatible_hello
 
@@ -64,7 +64,7 @@ AdminReply = (
 )
 _Replies = ReplyFrame | TimedReplyFrame
 ToClient = _Replies | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer | NodeAddresses | Survey
-Broadcast = MapDelta | MapVersion | CoordinatorAddresses
+Broadcast = AnyDelta | MapVersion | CoordinatorAddresses
 
 ToProcess = SetKeyStep  # to a coordinator or a node, but not to its core
 

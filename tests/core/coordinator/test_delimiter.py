@@ -7,16 +7,13 @@ import pytest
 
 from tests.core.coordinator.fake_cluster import HASH, RANGE, FakeCluster, create, serving_cluster, status_of
 from zkv import limits
-from zkv.core.coordinator.admin.stated_protocols import stated_protocols
 from zkv.core.protocol import messages as m
-from zkv.core.protocol.coordinator_group import CoordinatorHello, CoordinatorInfo
-from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.creation_options import with_options
 from zkv.core.shardmap.key_groups import group_start
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.ids import NodeId, ReplicaId
+from zkv.ids import NodeId
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.explanations import Explanations
 from zkv.monitoring.process_status import CoordinatorStatus
@@ -122,27 +119,3 @@ def test_unsuitable_table_with_delimiter_is_refused(request_: m.CreateTable, rea
     assert reply.error == "InvalidRequest"
     assert reason in reply.what
     assert not cluster.shards_of("t")
-
-
-def test_delimiter_does_not_wait_for_a_process_that_is_down() -> None:
-    cluster = serving_cluster()
-    cluster.coordinator.requests.cluster_protocol.stated = lambda: {"node n1": 4, "node n2": 0, "coordinator c2": 0}
-    cluster.ask(create(2, "shop", nonce=NONCE, partitioner=RANGE))
-    cluster.run_until(lambda: cluster.answer_to(2) is not None)
-    assert isinstance(cluster.answer_to(2), m.AdminOk)
-
-
-def test_versions_of_unconnected_processes_are_unknown() -> None:
-    cluster = serving_cluster()
-    info = CoordinatorInfo(NodeId("c2"), "c2:1", "c2:2")
-    cluster.state.coordinators = {NodeId(name): info for name in ("c1", "c2", "c3")}
-    hello = CoordinatorHello(NodeId("c2"), 1, 2, info, ReplicaId(0), (info,), ())
-    connections = dict(cluster.coordinator.liveness.connections)
-    del connections[NodeId("n3")]
-    assert stated_protocols(cluster.state, connections, {NodeId("c2"): hello}, "c1") == {
-        "node n1": PROTOCOL_VERSION,
-        "node n2": PROTOCOL_VERSION,
-        "node n3": 0,
-        "coordinator c2": 2,
-        "coordinator c3": 0,
-    }

@@ -98,7 +98,7 @@ def test_moved_node_is_published_with_new_address() -> None:
     ("change", "text"),
     [
         ({"cluster": 12345}, "belongs to cluster 0000000000003039"),
-        ({"protocol": 12}, "node n9 speaks protocol 12, this coordinator 10: more than one version apart"),
+        ({"protocol": 13}, "node n9 speaks protocol 13, this coordinator 11: more than one version apart"),
         ({"weight": 0.0}, "above 0"),
         ({"weight": float("nan")}, "above 0"),
         ({"zone": "z" * 65}, "a node id has 1 to 64 characters"),

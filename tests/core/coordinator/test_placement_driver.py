@@ -274,8 +274,8 @@ def test_map_requests_are_counted_and_nodes_send_none() -> None:
     cluster = serving_cluster()
     cluster.run(10_000)
     assert status_of(cluster)["map_requests"] == 0
-    cluster.ask(m.MapRequest(5))
-    assert cluster.answer_to(5) == m.MapAnswer(5, cluster.map)
+    cluster.ask(m.MapRequest(0))
+    assert cluster.answer_to(0) == m.MapAnswer(0, cluster.map)
     assert status_of(cluster)["map_requests"] == 1
 
 

@@ -4,6 +4,7 @@ import pytest
 from msgspec import msgpack
 
 from tests.core.coordinator.fake_cluster import FakeCluster, serving_cluster
+from tests.core.coordinator.unfinished import unfinished_cluster
 from zkv.core.coordinator.recovery.kept_settings import copy_of_settings, with_settings
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState, Counters, MapCommand, decode_command, encode
@@ -44,9 +45,7 @@ def test_each_setting_survives_a_restart_and_a_lost_map() -> None:
 @pytest.mark.usefixtures("new_setting")
 @pytest.mark.parametrize("wrong", [{"trial": 1}, {"election_ms": 1}, {"gathers": 2}, {"longest_election_ms": 600}])
 def test_refused_request_changes_no_setting(wrong: dict[str, int]) -> None:
-    cluster = serving_cluster("n1", "n2", "n3")
-    cluster.join("older", protocol=PROTOCOL_VERSION - 1)
-    cluster.run_until(lambda: cluster.state.protocol == PROTOCOL_VERSION - 1)
+    cluster = unfinished_cluster("n1", "n2", "n3")
     assert isinstance(answer(cluster, {"hot_ms": 5} | wrong), AdminError)
     assert cluster.state.chosen == {}
 

@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.core.node.requests import ME, read, results
+from tests.core.node.requests import ME, results
 from tests.core.node.three_nodes import CLUSTER, NAMES, SHARD, Trio
 from tests.core.shard.atomic_groups import atomic_group
 from tests.core.shard.splits import CLIENT, SPLIT, Shard
@@ -25,7 +25,7 @@ from zkv.core.protocol.frames import ReplyFrame, RequestFrame
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard.atomic_batch import AppendLarge, AtomicOperation, CheckRange, PutLarge, PutPiece, appended_key
-from zkv.core.shard.commands import MAJORITY, ConditionError, Failed, Put, Reason, ScanGroup
+from zkv.core.shard.commands import MAJORITY, ConditionError, Failed, Put, Reason
 from zkv.core.shard.key_layout import SPACE_BYTES
 from zkv.core.shard.large_values.messages import DropUploads, LargeValue, decode_header, encode
 from zkv.core.shard.large_values.records import key_of_upload
@@ -246,7 +246,7 @@ def test_wait_for_a_range_ignores_pieces() -> None:
 
 
 @pytest.mark.rule(56)
-def test_old_reads_get_too_large() -> None:
+def test_each_piece_needs_a_batch_of_its_own() -> None:
     trio = Trio()
     leader = trio.leader()
 
@@ -256,8 +256,6 @@ def test_old_reads_get_too_large() -> None:
     assert write(1, *PIECES).reason is Reason.BAD_REQUEST
     for first, operation in enumerate([*PIECES, PutLarge(b"k", HEADER)], 1):
         assert type(results(write(first, operation))[0]) is int
-    scan = ScanGroup(9, SHARD, 1, 500, False, b"", b"", b"", 10, False)
-    assert {reply.reason for reply in trio.answer(leader, read(b"a", b"k"), scan)} == {Reason.TOO_LARGE}
 
 
 @pytest.mark.parametrize(

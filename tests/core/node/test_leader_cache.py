@@ -120,12 +120,6 @@ def test_removed_replica_that_has_missed_its_notice_forwards_by_the_map() -> Non
     assert isinstance(answer, Values)
 
 
-def test_greeting_gets_a_frame_at_once() -> None:
-    passing = Passing(led_by(1, term=2))
-    passing.hear(OTHERS[0], Forward(b"", 1, ()))
-    assert passing.node.turn().effects.messages == {(OTHERS[0], 1): []}
-
-
 WITH_TTL = GetWithTtl(9, ShardId(1), 1, 5_000, False, (b"k",))
 
 

@@ -6,13 +6,14 @@ from pathlib import Path
 import pytest
 
 import zkv
-from zkv.core.protocol import features
+from zkv.core.protocol import features, new_forms
 from zkv.core.protocol.features import OLDEST_PROTOCOL, Feature
 from zkv.core.protocol.settings import SETTINGS
 from zkv.core.protocol.versions import PROTOCOL_VERSION, is_compatible
 
 TABLE = [value for value in vars(features).values() if isinstance(value, Feature)]
 TABLE += [Feature(setting.since, setting.text) for setting in SETTINGS.values() if setting.since]
+TABLE += [Feature(*form) for form in new_forms.NEW_FORMS]
 
 
 def bare_comparisons(source: str) -> list[int]:
@@ -31,6 +32,13 @@ def bare_comparisons(source: str) -> list[int]:
 
 def test_oldest_protocol_is_the_first_that_is_admitted() -> None:
     assert next(filter(is_compatible, range(PROTOCOL_VERSION + 1))) == OLDEST_PROTOCOL
+
+
+def test_each_new_form_is_in_the_table_and_in_the_manual() -> None:
+    declared = [value for value in vars(new_forms).values() if isinstance(value, new_forms.NewForm)]
+    assert sorted(declared) == sorted(new_forms.NEW_FORMS)
+    page = (Path(zkv.__file__).parents[1] / "docs/operate/upgrade.md").read_text()
+    assert [form.text for form in declared if f"| {form.text} |" not in page] == []
 
 
 def test_some_admitted_peer_lacks_each_feature() -> None:

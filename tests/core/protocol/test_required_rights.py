@@ -28,7 +28,7 @@ from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.protocol.tenants import TenantUseRequest
-from zkv.core.protocol.upgrades import RequireNewClients
+from zkv.core.protocol.upgrades import FinishUpgrade, RequireNewClients
 from zkv.core.shard.atomic_batch import CheckVersion, EndUpload, PartGroup, PutPiece
 from zkv.core.shard.changefeed.messages import BeginChanges, ReadCauses, ReadChanges
 from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges, ReadTimedChanges
@@ -120,6 +120,7 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (SetQuota(1, ("orders", "logs"), 5, None), ADMINS),
     (QuotaRequest(1), USERS),
     (SpreadRequest(1), USERS),
+    (FinishUpgrade(1), ADMINS),
     (RequireNewClients(1), USERS),
     (TenantUseRequest(1, "billing", b"a", b"b"), USERS),
     (m.ChangeNode(1, NODE, "drain"), ADMINS),

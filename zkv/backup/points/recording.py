@@ -23,6 +23,7 @@ from zkv.core.client.transactions.snapshot_requests import (
 )
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.core.shardmap.messages import finished_in
 from zkv.core.staged_names import staged
 from zkv.errors import NoSuchTable, Unavailable, ZkvError
 
@@ -94,7 +95,8 @@ def _point(recorder: Recorder, previous: Point | None, snapshot: OpenSnapshot, c
 
 def _write(recorder: Recorder, point: Point, snapshot: OpenSnapshot) -> Steps[None]:
     tables: tuple[ArchivedTable, ...] = tuple([archived_table(*one) for one in snapshot.tables.values()])
-    header = recorder.header(Header(point.name.time_ms // 1_000, snapshot.newest, tables))
+    finished = finished_in((yield from result_of(admin.shard_map())))
+    header = recorder.header(Header(point.name.time_ms // 1_000, snapshot.newest, tables, finished=finished))
     is_first = point.name.parent == NO_PARENT
     with recorder.writing(point.name.base if is_first else point.name.file) as file:
         writer = ArchiveWriter(file, header) if is_first else begin_segment(file, point, header)

@@ -32,6 +32,7 @@ from zkv.client.runners import run
 from zkv.client.transactions.snapshots import Snapshot, with_spares
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.protocol.backups import JOB_FAILED
+from zkv.core.shardmap.messages import finished_in
 from zkv.errors import InvalidRequest
 
 
@@ -121,7 +122,7 @@ def _backup_tenant(path: str, tenant: Tenant, keys: Keys, address: str, timeout_
         raise InvalidRequest("the backup of a tenant needs a name", advice="give a file, or s3://BUCKET/NAME.zkv")
     target = _stdout(keys) if location is None else location.writing(name)
     with o.connected(address, timeout_s) as client, target as file, progress("rows saved", None, None) as report:
-        writer = ArchiveWriter(file, header_for(tenant, int(time.time())))
+        writer = ArchiveWriter(file, header_for(tenant, int(time.time()), finished_in(client.shard_map())))
 
         def write(piece: Content) -> None:
             writer.write_piece(piece)
@@ -167,7 +168,7 @@ def _header_of(
     `only` names the chosen tables, and is empty for all. Only a backup of all tables has settings.
     """
     tables = tuple([archived_table(info, pins) for info, pins in snapshot.contents.tables.values()])
-    header = Header(created_s, snapshot.contents.newest, tables, access)
+    header = Header(created_s, snapshot.contents.newest, tables, access, finished=finished_in(client.shard_map()))
     found = archived_quotas(client, {table.name for table in tables})
     settings = {} if only else archived_settings(client)
     if needs_coordinator and (found is None or settings is None):

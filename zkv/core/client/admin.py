@@ -20,7 +20,7 @@ from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest, SetQuota, WhenFull
 from zkv.core.protocol.spreading import CutGroup, SpreadAnswer, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
-from zkv.core.protocol.upgrades import RequireNewClients
+from zkv.core.protocol.upgrades import FinishUpgrade
 from zkv.core.shardmap.creation_options import with_options
 from zkv.core.shardmap.database_drops import DatabaseLook
 from zkv.core.shardmap.messages import MapSnapshot, Name, Partitioner
@@ -181,9 +181,9 @@ def spreading(name: str = "") -> AdminRequest[SpreadAnswer]:
     return AdminRequest(SpreadRequest(0, name))
 
 
-def require_new_clients() -> AdminRequest[None]:
-    """Raise NotPossible while clients of the previous release may still write: until `zkv upgrade finish`."""
-    return AdminRequest(RequireNewClients(0))
+def finish_upgrade() -> AdminRequest[None]:
+    """Let the cluster store the forms of this release. Its servers then cannot return to the last release."""
+    return AdminRequest(FinishUpgrade(0))
 
 
 def cut_group(name: str, at: Bytes) -> AdminRequest[None]:

@@ -24,7 +24,6 @@ from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging
-from zkv.core.protocol.upgrades import RequireNewClients
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
 from zkv.core.shardmap.messages import NodeState
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
@@ -452,6 +451,4 @@ class AdminCalls:
 
 
 def _changes(command: AdminCommand | None) -> bool:
-    return command is not None and not isinstance(
-        command, QuotaRequest | SpreadRequest | RenewStaging | RequireNewClients
-    )
+    return command is not None and not isinstance(command, QuotaRequest | SpreadRequest | RenewStaging)

@@ -7,7 +7,7 @@ leads to one request for the whole map, unless the broadcast delivers the change
 from typing import Final
 
 from zkv.core.link_waits import wait_ms
-from zkv.core.protocol.messages import MapAnswer
+from zkv.core.protocol.messages import READS_FINISHED, MapAnswer
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
@@ -121,7 +121,7 @@ class MapCache:
 
     def snapshot_received(self, answer: MapAnswer, now_ms: int) -> None:
         """Take in the answer to a request for the whole map, and schedule another if a change is still missing."""
-        self.answered = max(self.answered, answer.id)
+        self.answered = max(self.answered, answer.id % READS_FINISHED)
         before, shards = self._state(), self.map.shards if self.map is not None else {}
         self.follower.on_snapshot(answer.map)
         after = self._state()

@@ -8,7 +8,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from zkv import limits
-from zkv.core.coordinator.admin.stated_protocols import stated_protocols
 from zkv.core.coordinator.group.bootstrap import GroupBootstrap, bootstrap_reply
 from zkv.core.coordinator.group.distances import Distances
 from zkv.core.coordinator.group.leadership import LeadershipChange, LeadershipTracker, known_leader
@@ -142,8 +141,7 @@ class Coordinator:
             gauges=self.figures,
         )
         self.driver.search.is_over = new_cluster
-        protocol = self.driver.requests.cluster_protocol
-        protocol.stated = lambda: stated_protocols(self.state, self.driver.liveness.connections, self.peers.known, me)
+        self.driver.requests.cluster_protocol.stated = lambda: self.peers.protocols(self.state.coordinators)
         self._new_group = NewGroup(self.host, self.state, self.peers, self.driver.search)
         self.driver.answer_recovery = self._answer_recovery
         self._former: dict[NodeId, tuple[str, int]] = {}  # members of earlier groups, under names of their own
@@ -305,6 +303,7 @@ class Coordinator:
 
         Drop the frame if it is for another data directory (rule 1), or if `links` refuses its protocol version.
         """
+        self.links.follow_finished(self.state.map.finished)
         if frame.incarnation != self._incarnation or not self.links.received(frame, self.host.now_ms):
             return
         self._distances.received(frame, self.host.now_ms)
@@ -347,7 +346,7 @@ class Coordinator:
         Without a local replica, this tries to create the coordinator group. With one, it invites a founding member that
         lacks its replica, or tells a former member that it was removed.
         """
-        if self.peers.refuses(hello):
+        if self.peers.refuses(hello, self.state.map.finished):
             return
         hosted = self.hosted
         membership = hosted.replica.membership if hosted is not None else Membership(0, ())

@@ -13,7 +13,7 @@ from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseRep
 from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, SwitchTables
-from zkv.core.protocol.upgrades import RequireNewClients
+from zkv.core.protocol.upgrades import FinishUpgrade, RequireNewClients
 
 TableMessage = m.CreateTable | m.DropTable | m.SplitTable | m.MergeTable
 ChangeMessage = (
@@ -23,6 +23,7 @@ ChangeMessage = (
     | SetLeaderZone
     | SetSettings
     | RecordBackup
+    | FinishUpgrade
     | RenewStaging
     | SwitchTables
 )

@@ -393,7 +393,7 @@ class PlacementDriver:
                 number = 0 if isinstance(message, NodeMessage | KnownQuotas) else message.id
                 self._outbox.append((source, NotLeader(number, self.leader)))
             case m.MapRequest():
-                self._outbox += self.maps.send(source, partial(m.MapAnswer, message.id))
+                self._outbox += self.maps.send(source, partial(m.answer_with_map, message.id))
             case m.ShardStatsReport():
                 self._handle_stats(message)
             case QuotaRequest():
@@ -544,7 +544,7 @@ class PlacementDriver:
 
     def _eligibility(self, changeset: Changeset) -> NodeEligibility:
         lost, dead = self.node_registry.lost_replicas, self.replica_scheduler.dead
-        return NodeEligibility(changeset, lost, dead, self.liveness.outdated())
+        return NodeEligibility(changeset, lost, dead)
 
     def _current_addresses(self) -> dict[NodeId, CoordinatorInfo]:
         """Return the wanted coordinators with their latest known addresses."""
@@ -567,7 +567,7 @@ class PlacementDriver:
             return True
         if self.requests.switches.has_expired(now_ms):
             return True
-        return self.requests.cluster_protocol.can_begin or has_unfinished_changes(state, self.reports)
+        return self.requests.cluster_protocol.is_outdated or has_unfinished_changes(state, self.reports)
 
     def _send_due(self) -> None:
         """Queue the replies and the commands to nodes that follow from the committed state."""

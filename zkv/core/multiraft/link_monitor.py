@@ -65,6 +65,14 @@ class LinkMonitor:
     def __init__(self) -> None:
         self._peers: defaultdict[NodeId, _Peer] = defaultdict(_Peer)
         self._events: dict[NodeId, str] = {}
+        self._finished = 0
+
+    def follow_finished(self, finished: int) -> None:
+        """Take the cluster's finished protocol. Peers with an older one count as incompatible (rule 28)."""
+        if finished != self._finished:
+            self._finished = finished
+            for peer, known in self._peers.items():
+                self._update_protocol(peer, known, known.protocol)
 
     def echo_timestamps(self, peer: NodeId) -> tuple[int, int]:
         """The last timestamp of the peer on each of its two links. The next frame returns them."""
@@ -177,8 +185,9 @@ class LinkMonitor:
 
     def _update_protocol(self, peer: NodeId, known: _Peer, protocol: int) -> None:
         known.protocol, was_incompatible = protocol, known.incompatible
-        known.incompatible = not versions.is_compatible(protocol)
-        if known.incompatible:
-            self._events[peer] = warning(versions.version_mismatch(f"refused node {peer}: it", protocol, "this node"))
+        refusal = versions.server_refusal(f"refused node {peer}: it", protocol, "this node", self._finished)
+        known.incompatible = bool(refusal)
+        if refusal:
+            self._events[peer] = warning(refusal)
         elif was_incompatible:
             self._events[peer] = f"node {peer} now speaks protocol {protocol}, which is compatible"

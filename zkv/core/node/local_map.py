@@ -7,15 +7,15 @@ import msgspec
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.node.refusals import local_descriptor
 from zkv.core.node.registration import NodeIdentity
-from zkv.core.protocol.messages import AdminError, MapAnswer
+from zkv.core.protocol.messages import AdminError, MapAnswer, answer_with_map
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.messages import MapSnapshot, NodeAdminState
+from zkv.core.shardmap.messages import AnySnapshot, MapSnapshot, NodeAdminState
 from zkv.core.shardmap.shard_map import ShardMap
 
 _MAP_ROW = b"m"
-_decoder = msgspec.msgpack.Decoder(MapSnapshot)
+_decoder: msgspec.msgpack.Decoder[MapSnapshot] = msgspec.msgpack.Decoder(AnySnapshot)
 
 
 def map_answer(
@@ -24,7 +24,7 @@ def map_answer(
     """Return the reply to a client's request for the shard map."""
     if held is None:
         return AdminError(request, "Unavailable", "this node has no shard map yet", 0)
-    return MapAnswer(request, local_map(held, hosted))
+    return answer_with_map(request, local_map(held, hosted))
 
 
 def local_map(held: ShardMap, hosted: Iterable[LocalReplica[ShardStateMachine]]) -> MapSnapshot:

@@ -10,6 +10,7 @@ from zkv.core.node.stats.shard_stats import complete_ms_ago, may_merge
 from zkv.core.protocol.cluster_recovery import CopyState, NodeSurvey, SettingsCopy
 from zkv.core.shard.key_layout import KvReader
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.messages import with_finished
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import ReplicaId
 
@@ -51,4 +52,4 @@ def node_survey(
         last, age_ms = hosted.replica.last, complete_ms_ago(hosted, host.now_ms)
         copies[hosted.replica.id] = CopyState(hosted.damaged is None, last.term, last.index, age_ms, may_merge(hosted))
     register = session.register(cluster, host.hosted.values())
-    return NodeSurvey(request, register, held.snapshot() if held is not None else None, copies)
+    return NodeSurvey(request, register, with_finished(held.snapshot(), 0) if held is not None else None, copies)

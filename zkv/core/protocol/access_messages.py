@@ -22,7 +22,7 @@ from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.protocol.tenants import TenantUseRequest
-from zkv.core.protocol.upgrades import RequireNewClients
+from zkv.core.protocol.upgrades import FinishUpgrade, RequireNewClients
 
 SaslData = Annotated[bytes, Meta(max_length=MESSAGE_BYTES_MAX)]
 Token = Annotated[bytes, Meta(max_length=64)]
@@ -136,6 +136,7 @@ SettingFrame = (
     | SetLeaderZone
     | SetSettings
     | RecordBackup
+    | FinishUpgrade
     | SpreadRequest
     | RequireNewClients
     | CutGroup

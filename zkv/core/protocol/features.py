@@ -9,6 +9,7 @@ Each branch for an older peer names a `Feature`. It has one of two forms:
 A test fails once OLDEST_PROTOCOL reaches `since`. The feature and its branches are then deleted.
 
 Stored data is independent of this table: log entries, rows and backups of all earlier releases stay readable.
+`new_forms` lists what must not be stored while a process can still return to the last release.
 """
 
 from typing import Final, NamedTuple
@@ -28,6 +29,9 @@ PLAIN_DROPS: Final = Feature(11, "the deletion of a closed shard's replica by Dr
 
 # Nodes before it refuse a rename between databases that lacks the condition RECORDED_MOVE. Delete that condition.
 UNMARKED_MOVES: Final = Feature(11, "renames between databases without a mark")
+
+# Clients before it cannot decode a FinishedSnapshot. Delete READS_FINISHED, and always send the finished protocol.
+FINISHED_IN_MAP: Final = Feature(11, "the finished protocol in the shard map")
 
 # Clients before it send RequireNewClients before they give a text index the ranked form. Delete that message.
 RANKS_UNASKED: Final = Feature(11, "ranked text indexes without a question to the coordinator")

@@ -16,10 +16,11 @@ from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.merge.entries import Merge
 from zkv.core.shard.split import Split
 from zkv.core.shardmap import creation_options
-from zkv.core.shardmap.messages import Address, MapSnapshot, MapVersion, Name, Partitioner
+from zkv.core.shardmap.messages import Address, AnySnapshot, MapSnapshot, MapVersion, Name, Partitioner, with_finished
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
 DAMAGED_ROWS = -2  # in place of a number of rows, marks a damaged replica; see ShardReport
+READS_FINISHED = 2**48  # a client adds it to the id of a MapRequest; see `features.FINISHED_IN_MAP`
 
 
 class Hello(Message, tag=40, frozen=True, gc=False):
@@ -54,7 +55,12 @@ class MapAnswer(Message, tag=43, frozen=True, gc=False):
     """The whole map as the replying process has it."""
 
     id: int
-    map: MapSnapshot
+    map: AnySnapshot
+
+
+def answer_with_map(request: int, snapshot: MapSnapshot) -> MapAnswer:
+    """Return the reply to a MapRequest, in a form that its sender can decode. A server's request has the id 0."""
+    return MapAnswer(request, with_finished(snapshot, 0) if 0 < request < READS_FINISHED else snapshot)
 
 
 class RecoverMap(Message, tag=90, frozen=True, gc=False):
@@ -297,7 +303,7 @@ class Registered(Message, tag=61, frozen=True, gc=False):
     """Coordinator to node: the registration is accepted. Contains the map and the addresses of its broadcasts."""
 
     cluster: int
-    map: MapSnapshot
+    map: AnySnapshot
     protocol: int = 1
 
 

@@ -30,7 +30,7 @@ from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.protocol.tenants import TenantUseRequest
-from zkv.core.protocol.upgrades import RequireNewClients
+from zkv.core.protocol.upgrades import FinishUpgrade, RequireNewClients
 from zkv.core.shard.atomic_batch import AtomicGroup, PartGroup, keys_written
 from zkv.core.shard.changefeed.messages import BeginChanges, ReadCauses, ReadChanges
 from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges, ReadTimedChanges
@@ -107,6 +107,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.CancelOperator: Right.ADMIN,
     CutGroup: Right.ADMIN,
     SetSettings: Right.ADMIN,
+    FinishUpgrade: Right.ADMIN,
     RecordBackup: Right.ADMIN,  # a reader could otherwise silence the alert
     ChangeCoordinators: Right.ADMIN,
     SurveyRequest: Right.ADMIN,

@@ -30,8 +30,8 @@ class Setting(NamedTuple):
     """One number that an operator can set for the whole cluster. A switch has a bool as its default.
 
     `text` names it in messages. `row` is its key in the coordinators' state; a new setting takes b"c_" and its name.
-    With `allows_zero`, 0 is valid beside the range. A new setting has its first protocol in `since`, and all processes
-    must speak that before it can be set. `since` is 0 if every admitted peer knows the setting. Without
+    With `allows_zero`, 0 is valid beside the range. A new setting has its first protocol in `since`, and can be set
+    once the upgrade to that is finished. `since` is 0 if every admitted peer knows the setting. Without
     `is_tuned`, it is a fact about this cluster, which neither `zkv tune` nor a backup has.
     """
 
@@ -117,7 +117,7 @@ ELECTION_MS: Final = _declare(
 HISTORY_BYTES: Final = _declare(
     Setting("history_bytes", "the size of the history", limits.KEPT_CHANGES_BYTES, b"c_history_bytes", 2**24, 2**34)
 )
-# It is on from the upgrade of the last node or coordinator until `zkv upgrade finish`: see `admin.cluster_protocol`.
+# The last release has stored it during an upgrade, until `zkv upgrade finish`. See `features.RANKS_UNASKED`.
 OLD_CLIENTS: Final = _declare(Setting("old_clients", "the end of an upgrade", False, b"c_old_clients", is_tuned=False))
 
 # The highest ELECTION_MS so far. It is stored like a setting, but only the coordinator sets it (rule 78).

@@ -22,3 +22,15 @@ def version_mismatch(peer: str, protocol: int, receiver: str) -> str:
         f"{peer} speaks protocol {protocol}, {receiver} {PROTOCOL_VERSION}: more than one version apart they do not "
         "work together, so upgrade one version at a time"
     )
+
+
+def server_refusal(peer: str, protocol: int, receiver: str, finished: int) -> str:
+    """Return why `receiver` refuses a node or coordinator, or "". `finished` is the cluster's finished protocol."""
+    if not is_compatible(protocol):
+        return version_mismatch(peer, protocol, receiver)
+    if protocol < finished:
+        return (
+            f"{peer} speaks protocol {protocol}, but the upgrade of the cluster to protocol {finished} is finished: "
+            "start it with the new release"
+        )
+    return ""

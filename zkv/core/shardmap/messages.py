@@ -1,9 +1,10 @@
 """The shard map: tables, nodes and shards. Each change has the next version."""
 
 from enum import IntEnum
-from typing import Annotated
+from typing import Annotated, Any
 
 from msgspec import Meta
+from msgspec.structs import astuple
 
 from zkv import limits
 from zkv.core.message import Message
@@ -120,6 +121,40 @@ class MapSnapshot(Message, tag=31, frozen=True, gc=False):
     nodes: tuple[NodeInfo, ...]
     shards: tuple[ShardDescriptor, ...]
     tuning: ClusterSettings = ClusterSettings()
+
+
+class FinishingDelta(MapDelta, tag=34, frozen=True, gc=False):
+    """The delta that raises the finished protocol (rule 28). An older client drops it, and then requests the map."""
+
+    finished: int = 0
+
+
+class FinishedSnapshot(MapSnapshot, tag=35, frozen=True, gc=False):
+    """A map with its finished protocol: the last one for which `zkv upgrade finish` has run, or the cluster's first."""
+
+    finished: int = 0
+
+
+AnyDelta = MapDelta | FinishingDelta
+AnySnapshot = MapSnapshot | FinishedSnapshot
+
+
+def finished_in(part: MapDelta | MapSnapshot) -> int:
+    """Return the finished protocol that a map or a delta states. 0: it states none, which means unfinished."""
+    return part.finished if isinstance(part, FinishingDelta | FinishedSnapshot) else 0
+
+
+def finishing(delta: MapDelta, finished: int) -> MapDelta:
+    """Return a plain delta with this finished protocol, or unchanged for 0."""
+    fields: tuple[Any, ...] = (*astuple(delta), finished)
+    return FinishingDelta(*fields) if finished else delta
+
+
+def with_finished(snapshot: MapSnapshot, finished: int) -> MapSnapshot:
+    """Return the map with this finished protocol. With 0, the last release can decode the result."""
+    fields = astuple(snapshot)[: len(MapSnapshot.__struct_fields__)]
+    with_number: tuple[Any, ...] = (*fields, finished)
+    return FinishedSnapshot(*with_number) if finished else MapSnapshot(*fields)
 
 
 class MapVersion(Message, tag=32, frozen=True, gc=False):

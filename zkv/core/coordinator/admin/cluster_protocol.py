@@ -1,73 +1,82 @@
-"""Which protocol the processes of the cluster speak, also those that are down.
+"""Which protocol the servers of the cluster speak, also those that are down, and the end of an upgrade (rule 28).
 
 A process states its protocol to the leading coordinator only. A new leader therefore does not know the protocol of a
-process that is down. So the replicated state records the protocol once all processes have stated it. An upgraded
-process never goes back, because the older release refuses its data directory.
+process that is down. So the replicated state records the oldest protocol that a process has stated last. That record
+falls again if a process returns to the last release.
 
-No process knows the protocols of all clients. So a rise of the record turns the setting OLD_CLIENTS on, and only
-`zkv upgrade finish` turns it off.
+FinishUpgrade makes the record the map's *finished protocol*, which never falls. Older servers are refused from then on.
 """
 
 from collections.abc import Callable, Collection, Mapping
 
+from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol import versions
 from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.protocol.settings import OLD_CLIENTS
-from zkv.core.protocol.upgrades import RequireNewClients
+from zkv.core.protocol.upgrades import FinishUpgrade, RequireNewClients
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.ids import NodeId
 
 
-class ClusterProtocol:
-    """Records in `CoordinatorState.protocol` the oldest protocol of all nodes and coordinators.
+class ClusterProtocol(PendingRequests[FinishUpgrade]):
+    """Records in `CoordinatorState.protocol` the oldest protocol of all nodes and coordinators, and finishes upgrades.
 
-    `stated` returns the protocol of each process, see `stated_protocols`.
+    `stated` returns the protocol that each other coordinator has stated to this one, or 0.
     """
 
+    limit = 100
+    kind = "requests to finish the upgrade"
+
     def __init__(self, state: CoordinatorState, liveness: Liveness) -> None:
-        self.stated: Callable[[], Mapping[str, int]] = dict
-        self._state = state
+        super().__init__(state)
+        self.stated: Callable[[], Mapping[NodeId, int]] = dict
         self._liveness = liveness
+        self._is_finishing = False  # the last changeset has finished the upgrade
 
     @property
-    def can_begin(self) -> bool:
-        """Whether all nodes and coordinators have stated a later protocol than the state records."""
-        nodes = self._state.map.nodes
-        return self._state.protocol < versions.PROTOCOL_VERSION and self._state.protocol < self._wanted(nodes)
+    def is_outdated(self) -> bool:
+        """Whether an upgrade is unfinished, and the processes have stated another protocol than the state records."""
+        state = self._state
+        is_open = min(state.map.finished, state.protocol) < versions.PROTOCOL_VERSION
+        return is_open and state.protocol != self._oldest(state.map.nodes)
 
     def apply_to(self, changeset: Changeset) -> None:
-        """Record a protocol in the changeset once all nodes and coordinators have stated it or a later one.
-
-        If an older node joins, the record is lowered until that node is upgraded.
-        """
-        protocol = self._wanted([info.node for info in changeset.nodes()])
+        """Record the oldest stated protocol in the changeset. Finish the upgrade if that is requested and possible."""
+        protocol = self._oldest([info.node for info in changeset.nodes()])
         changeset.put_protocol(protocol)
-        if self._is_mixed and protocol == versions.PROTOCOL_VERSION:
-            changeset.choose(OLD_CLIENTS, True)
+        self._is_finishing = bool(self._pending) and self._state.map.finished < protocol == versions.PROTOCOL_VERSION
+        if self._is_finishing:
+            changeset.finish_upgrade(protocol)
+            if changeset.setting(OLD_CLIENTS):
+                changeset.choose(OLD_CLIENTS, False)
 
-    def answer(self, request: RequireNewClients) -> AdminOk | AdminError:
-        """Say whether all clients that may write have this protocol. That is so in a new cluster."""
-        if self._is_mixed or self._state.setting(OLD_CLIENTS):
+    def answer(self, request: RequireNewClients) -> AdminReply:
+        """Tell a client of the last release whether the upgrade to that release was finished."""
+        if self._state.setting(OLD_CLIENTS):
             return AdminError(request.id, "NotPossible", "the upgrade is not finished", EFFECT_NONE)
         return AdminOk(request.id, self._state.map.version)
 
-    @property
-    def _is_mixed(self) -> bool:
-        return bool(self._state.protocol) and self._state.protocol < versions.PROTOCOL_VERSION
+    def _result(self, pending: PendingRequest[FinishUpgrade], now_ms: int) -> AdminReply | None:
+        shard_map, number, own = self._state.map, pending.request.id, versions.PROTOCOL_VERSION
+        if shard_map.finished >= own:
+            return AdminOk(number, shard_map.version)
+        older = [name for name, protocol in self._last_stated(shard_map.nodes).items() if protocol < own]
+        if self._is_finishing or not older:
+            return None
+        what = f"{', '.join(older)} has not stated protocol {own}: start it with this release, or remove it"
+        return AdminError(number, "NotPossible", what, EFFECT_NONE)
 
-    def _of_coordinators(self) -> dict[str, int]:
-        """Return the protocol that each other coordinator has stated.
+    def _last_stated(self, nodes: Collection[NodeId]) -> dict[str, int]:
+        """Return the protocol of these nodes and of each other coordinator.
 
-        One that has stated none gets the protocol that is recorded for the whole cluster, or 0 if none is recorded.
+        One that has stated none to this leader gets the protocol that is recorded for the cluster, or 0 if none is.
         """
-        stated = self.stated()
-        return {name: stated[name] or self._state.protocol for name in stated if name.startswith("coordinator ")}
+        recorded = self._state.protocol
+        found = {f"node {node}": self._liveness.protocol_of(node, recorded) for node in nodes}
+        return found | {f"coordinator {name}": protocol or recorded for name, protocol in self.stated().items()}
 
-    def _wanted(self, nodes: Collection[NodeId]) -> int:
-        if not nodes or not all(self._of_coordinators().values()):
-            return self._state.protocol
-        oldest = min([self._liveness.protocol_of(node, self._state.protocol) for node in nodes])
-        return min([oldest, versions.PROTOCOL_VERSION, *self._of_coordinators().values()])
+    def _oldest(self, nodes: Collection[NodeId]) -> int:
+        return min([versions.PROTOCOL_VERSION, *self._last_stated(nodes).values()]) if nodes else self._state.protocol

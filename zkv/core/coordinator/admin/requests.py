@@ -37,6 +37,7 @@ from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import SetQuota
 from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.staging import RenewStaging, SwitchTables
+from zkv.core.protocol.upgrades import FinishUpgrade
 from zkv.core.raft.ready import Rng
 
 
@@ -83,6 +84,7 @@ class AdminRequests:
             self.leader_zones,
             self.settings,
             self.backups,
+            self.cluster_protocol,
         )
 
     def __len__(self) -> int:
@@ -111,6 +113,8 @@ class AdminRequests:
                 return self.leader_zones.submit(source, message, now_ms)
             case RecordBackup():
                 return self.backups.submit(source, message, now_ms)
+            case FinishUpgrade():
+                return self.cluster_protocol.submit(source, message, now_ms)
             case ChangeCoordinators():
                 return self.coordinators.submit(source, message, now_ms)
             case PutUser() | AddPassword() | RetirePassword() | LimitUser() | RemoveUser() | ChangeGrant():

@@ -5,6 +5,7 @@ from zkv.core.coordinator.schedulers.replicas import ReplicaScheduler
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import AdminError, AdminOk
+from zkv.core.protocol.new_forms import FINISH_ADVICE
 from zkv.core.protocol.settings import MAP_ROW, SETTINGS, SetSettings
 from zkv.core.shard.commands import EFFECT_NONE
 
@@ -46,8 +47,8 @@ class SettingRequests(PendingRequests[SetSettings]):
             setting = SETTINGS.get(name)
             if setting is None:
                 return f"the coordinator knows no setting {name!r}"
-            if setting.since > self._state.protocol:
-                return f"{setting.text} needs protocol {setting.since}: upgrade all coordinators and nodes first"
+            if setting.since > self._state.map.finished:
+                return f"{setting.text} is new in protocol {setting.since}: {FINISH_ADVICE}"
             if reason := setting.reject_reason(value):
                 return reason
         return ""

@@ -68,13 +68,17 @@ class CoordinatorPeers:
         self._heard_ms[hello.name] = self._now_ms = now_ms
         return True
 
-    def refuses(self, hello: CoordinatorHello) -> bool:
-        """Whether the other coordinator has an incompatible protocol. Logs the reason."""
+    def refuses(self, hello: CoordinatorHello, finished: int) -> bool:
+        """Whether the other coordinator's protocol is incompatible, or below the `finished` one. Logs the reason."""
         peer = f"refused coordinator {hello.name}: it"
-        if not versions.is_compatible(hello.protocol):
-            self._log(hello.name, versions.version_mismatch(peer, hello.protocol, "this coordinator"))
-            return True
-        return False
+        if refusal := versions.server_refusal(peer, hello.protocol, "this coordinator", finished):
+            self._log(hello.name, refusal)
+        return bool(refusal)
+
+    def protocols(self, wanted: Mapping[NodeId, CoordinatorInfo]) -> dict[NodeId, int]:
+        """Return the protocol that each other wanted coordinator has stated last, or 0."""
+        others = [name for name in wanted if name != self.info.name]
+        return {name: self.known[name].protocol if name in self.known else 0 for name in others}
 
     def hellos(
         self, now_ms: int, replica: ReplicaId, wanted: Mapping[NodeId, CoordinatorInfo]

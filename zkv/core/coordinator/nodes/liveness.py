@@ -107,14 +107,6 @@ class Liveness:
         connection = self.connections.get(node)
         return connection.protocol if connection is not None else recorded
 
-    def outdated(self) -> set[NodeId]:
-        """Return the connected nodes with a lower protocol than another connected node.
-
-        They get no new replicas of existing shards (rule 28).
-        """
-        newest = max((connection.protocol for connection in self.connections.values()), default=0)
-        return {node for node, connection in self.connections.items() if connection.protocol < newest}
-
     def silent_ms(self, node: NodeId) -> int:
         """Return how long the node has been silent, or unreachable for its peers, while this coordinator listened."""
         connection = self.connections.get(node)

@@ -24,20 +24,12 @@ class NodeEligibility:
     """Tells a scheduler which nodes may keep or receive replicas, by the nodes of one changeset.
 
     `lost_replicas`: missing after their node came back. `dead`: nodes silent for longer than the grace period.
-    `outdated`: nodes with a lower protocol than others. An older replica could not read the shard's log (rule 28).
     """
 
-    def __init__(
-        self,
-        changeset: Changeset,
-        lost_replicas: Collection[ReplicaId],
-        dead: Collection[NodeId],
-        outdated: Collection[NodeId] = (),
-    ) -> None:
+    def __init__(self, changeset: Changeset, lost_replicas: Collection[ReplicaId], dead: Collection[NodeId]) -> None:
         self.changeset = changeset
         self.lost_replicas = lost_replicas
         self._dead = dead
-        self._outdated = outdated
 
     def is_lost(self, member: Member) -> bool:
         """Whether the replica is lost: its node has a new data directory, or came back without it."""
@@ -81,9 +73,9 @@ class NodeEligibility:
         return info.node in self._dead and info.state == NodeState.DOWN
 
     def receives(self, node: NodeId) -> bool:
-        """Whether the node can get a new replica now: it is up and serving, and its protocol is not outdated."""
+        """Whether the node can get a new replica now: it is up and serving."""
         info = self.changeset.node(node)
-        return info is not None and info.accepts_replicas and node not in self._outdated
+        return info is not None and info.accepts_replicas
 
     def removal_cause(self, member: Member) -> RemovalCause | None:
         """Return why the member must leave its node. None: it stays."""

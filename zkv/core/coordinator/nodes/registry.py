@@ -70,10 +70,10 @@ def describe_node_change(before: NodeInfo | None, after: NodeInfo) -> str:
     return f"{name} is now at {after.address}, zone {after.zone!r}, weight {after.weight:g}"
 
 
-def reject_reason(register: Register, cluster: int) -> str | None:
-    """Return why the node cannot join this cluster. None: it can."""
-    if not versions.is_compatible(register.protocol):
-        return versions.version_mismatch(f"node {register.node}", register.protocol, "this coordinator")
+def reject_reason(register: Register, cluster: int, finished: int) -> str | None:
+    """Return why the node cannot join the cluster with this id and finished protocol. None: it can."""
+    if refusal := versions.server_refusal(f"node {register.node}", register.protocol, "this coordinator", finished):
+        return refusal
     if register.cluster not in (0, cluster):
         return (
             f"the data directory of node {register.node} belongs to cluster {register.cluster:016x}, this "
@@ -162,7 +162,7 @@ class NodeRegistry:
         (accepted).
         """
         current = self._state.map.nodes.get(register.node)
-        reason = reject_reason(register, self._state.map.cluster)
+        reason = reject_reason(register, self._state.map.cluster, self._state.map.finished)
         if reason is None and current is None and len(self._state.map.nodes) >= NODES_MAX:
             reason = f"the cluster has {NODES_MAX} nodes, which is the maximum"
         if reason is None and (

@@ -23,6 +23,7 @@ from zkv.core.log_lines import warning
 from zkv.core.message import Message
 from zkv.core.placement.shard_counts import DEFAULT_SHARDS
 from zkv.core.protocol import messages as m
+from zkv.core.protocol import versions
 from zkv.core.protocol.access_messages import PolicyAnswer
 from zkv.core.protocol.cluster_recovery import NO_MAP, RecoverCluster, SettingsCopy
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
@@ -32,7 +33,15 @@ from zkv.core.protocol.leaders import SpeedReport
 from zkv.core.protocol.quotas import KnownQuotas, Quotas, UseReport
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
-from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, Partitioner, TableInfo
+from zkv.core.shardmap.messages import (
+    AnySnapshot,
+    ClusterSettings,
+    MapDelta,
+    Partitioner,
+    TableInfo,
+    finished_in,
+    finishing,
+)
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, TableId, machine_of
 
@@ -52,7 +61,7 @@ Finding = dict[str, int | str | list[str]]
 class StoredState:
     """What one process has stored of the coordinators' state."""
 
-    map: MapSnapshot | None = None
+    map: AnySnapshot | None = None
     policy: AccessPolicy | None = None
     quotas: Quotas | None = None
     settings: SettingsCopy | None = None
@@ -224,7 +233,7 @@ class ClusterSearch:
         return lines
 
     def _registered(self, source: bytes, register: m.Register, now_ms: int) -> Replies:
-        reason = reject_reason(register, register.cluster)
+        reason = reject_reason(register, register.cluster, 0)
         if reason is not None:
             return [(source, m.RegisterRefused(reason))]
         key = (register.node, register.incarnation)
@@ -280,15 +289,22 @@ class ClusterSearch:
         return self._recover(request.cluster, RebuiltMap(known, first_id, ()), now_ms)
 
     def _found(self) -> MapCommand:
-        """Return the command that sets the cluster's id and the incarnation of the coordinator group."""
+        """Return the command that sets the cluster's id and the incarnation of the coordinator group.
+
+        A new cluster has no release to return to, so it begins as finished.
+        """
         incarnation, cluster = self.rng.randrange(1, 2**63), self.rng.randrange(1, 2**63)
         delta = MapDelta(incarnation, 1, tuning=self.settings if self.settings != ClusterSettings() else None)
-        return MapCommand(delta, Counters(), cluster=cluster, coordinators=self.group)
+        return MapCommand(
+            finishing(delta, versions.PROTOCOL_VERSION), Counters(), cluster=cluster, coordinators=self.group
+        )
 
     def _recover(self, cluster: int, rebuilt: RebuiltMap, now_ms: int) -> MapCommand:
         known, first = rebuilt.map, rebuilt.first_id
         parts = (known.tables, known.nodes, known.shards)
-        delta = MapDelta(self.rng.randrange(1, 2**63), first, *parts, tuning=known.tuning)
+        delta = finishing(
+            MapDelta(self.rng.randrange(1, 2**63), first, *parts, tuning=known.tuning), finished_in(known)
+        )
         members = [one for one in self._present(now_ms) if one.register.cluster == cluster]
         what = f"{len(known.tables)} tables and {len(known.shards)} shards from {len(members)} nodes"
         self._lines.append(warning(f"the map of cluster {cluster:x} is recovered: {what}"))

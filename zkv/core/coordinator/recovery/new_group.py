@@ -24,6 +24,7 @@ from zkv.core.protocol.messages import AdminError, AdminOk
 from zkv.core.raft.messages import Member, Membership
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shardmap.messages import with_finished
 from zkv.core.shardmap.recoveries import IDS_PER_RECOVERY, is_from_before_recovery
 from zkv.ids import ReplicaId, TableId
 
@@ -70,7 +71,9 @@ class NewGroup:
         group = tuple(sorted(self._peers.active_incarnations(self._host.now_ms)))
         others = [address for address, _ in self._peers.addresses(self._state.coordinators).values()]
         addresses = (*others, *self._search.node_addresses())
-        return CoordinatorSurvey(request, me, replica, leads, self._stored_state().map, group, addresses)
+        own = self._stored_state().map
+        plain = None if own is None else with_finished(own, 0)
+        return CoordinatorSurvey(request, me, replica, leads, plain, group, addresses)
 
     def _reject_reason(self, request: RecoverCluster) -> str:
         hosted, me = self._host.hosted.get(GROUP), self._peers.info.name

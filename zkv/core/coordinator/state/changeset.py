@@ -24,7 +24,7 @@ from zkv.core.protocol.quotas import Quota, Quotas
 from zkv.core.protocol.settings import ELECTION_MS, LONGEST_ELECTION_MS, MAP_ROW, SPLIT_BYTES, Setting
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, members_of
-from zkv.core.shardmap.messages import ClusterSettings, MapDelta, NodeInfo, TableInfo
+from zkv.core.shardmap.messages import ClusterSettings, MapDelta, NodeInfo, TableInfo, finishing
 from zkv.core.staged_names import staged
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
 
@@ -68,6 +68,7 @@ class Changeset:
         self._retired: dict[bytes, bool] = {}
         self._version_floor: int | None = None
         self._protocol = state.protocol
+        self._finished_protocol = 0
         self._closed_tables = state.closed_tables
 
     def node(self, node: NodeId) -> NodeInfo | None:
@@ -295,6 +296,11 @@ class Changeset:
         """Replace the recorded protocol of the cluster."""
         self._protocol = protocol
 
+    def finish_upgrade(self, protocol: int) -> None:
+        """Raise the finished protocol of the cluster. The last release cannot decode the resulting command."""
+        assert self._state.map.finished < protocol <= self._protocol
+        self._finished_protocol = protocol
+
     def is_closed(self, table: TableId) -> bool:
         """Whether the table is among the closed tables, with pending changes."""
         return table in self._closed_tables
@@ -389,7 +395,7 @@ class Changeset:
             tuning=self._tuning,
         )
         command = MapCommand(
-            delta=delta,
+            delta=finishing(delta, self._finished_protocol),
             counters=counters,
             operators=tuple(plan for number, plan in self._operators.items() if number not in self._finished),
             finished=tuple(self._finished),

@@ -31,7 +31,15 @@ from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.protocol.settings import ELECTION_MS, LONGEST_ELECTION_MS, MAP_ROW, SPLIT_BYTES, Setting
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key
-from zkv.core.shardmap.messages import ClusterSettings, MapDelta, MapSnapshot, NodeInfo, Partitioner, TableInfo
+from zkv.core.shardmap.messages import (
+    AnyDelta,
+    ClusterSettings,
+    MapSnapshot,
+    NodeInfo,
+    Partitioner,
+    TableInfo,
+    finished_in,
+)
 from zkv.core.shardmap.recoveries import IDS_PER_RECOVERY, is_from_before_recovery
 from zkv.core.shardmap.shard_map import newer_descriptor
 from zkv.errors import BadFrame
@@ -47,6 +55,7 @@ _QUOTAS: Final = b"ck"
 _LEADER_ZONES: Final = b"ci"
 _BACKUPS: Final = b"cz"
 _PROTOCOL: Final = b"cf"
+_FINISHED: Final = b"cF"
 _CLOSED_TABLES: Final = b"cd"
 _RETIRED: Final = b"cR"
 _START, _END = b"c", b"d"
@@ -89,7 +98,7 @@ class MapCommand(Message, frozen=True, gc=False):
     `stored_settings` says which fields hold settings of the cluster.
     """
 
-    delta: MapDelta
+    delta: AnyDelta
     counters: Counters
     cluster: int = 0
     operators: tuple[ReplacePlan, ...] = ()
@@ -194,7 +203,7 @@ class CoordinatorState:
         tables: list[TableInfo] = []
         nodes: list[NodeInfo] = []
         shards: list[ShardDescriptor] = []
-        meta, tuning = _Meta(0, 0, 0, Counters()), ClusterSettings()
+        meta, tuning, finished = _Meta(0, 0, 0, Counters()), ClusterSettings(), 0
         for key, value in rows.scan(_START, _END):
             match key[:2]:
                 case b"cm":
@@ -220,6 +229,8 @@ class CoordinatorState:
                     state.backups = _backups.decode(value)
                 case b"cf":
                     state.protocol = value[0]
+                case b"cF":
+                    finished = value[0]
                 case b"cd":
                     state.closed_tables = _closed_tables.decode(value)
                 case b"cv":
@@ -245,6 +256,7 @@ class CoordinatorState:
                     raise ValueError(f"unknown kind of coordinator row: {kind!r}")
         everything = (tuple(tables), tuple(nodes), tuple(shards), tuning)
         state.map = IndexedMap(MapSnapshot(meta.incarnation, meta.version, meta.cluster, (), (), *everything))
+        state.map.finished = finished
         state.counters = meta.counters
         state._publish_addresses()
         return state
@@ -404,6 +416,8 @@ class CoordinatorState:
             changes[_VERSION_FLOOR] = command.version_floor.to_bytes(8, "big")
         if command.protocol is not None:
             changes[_PROTOCOL] = bytes([command.protocol])
+        if finished := finished_in(delta):
+            changes[_FINISHED] = bytes([finished])
         if command.closed_tables is not None:
             changes[_CLOSED_TABLES] = encode(command.closed_tables)
         changes.update(encode_rows(command.chosen_settings()))

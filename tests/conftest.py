@@ -3,6 +3,7 @@
 import gc
 import logging
 import re
+import sys
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -10,6 +11,7 @@ import pytest
 import zmq
 from hypothesis import HealthCheck, settings
 
+from tests.forks.plugin import Forks
 from tests.small_disk import SmallDisk
 from zkv.core.client import retry_policy
 from zkv.lab.bench.peers.zkv_builds import is_compiled
@@ -26,6 +28,10 @@ settings.load_profile("suite")
 _RELEASE_TEST_S_MAX = 900  # the usual limit is too close to the time that a long test takes on a busy machine
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--no-forks", action="store_true", help="start a real interpreter for each process of a cluster")
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if item.get_closest_marker("interpreted"):
@@ -36,6 +42,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 def pytest_configure() -> None:
     tune_gc()
+
+
+def pytest_sessionstart(session: pytest.Session) -> None:
+    if sys.platform == "linux" and not session.config.option.no_forks:  # macOS does not support a fork without exec
+        session.config.pluginmanager.register(Forks())
 
 
 def pytest_collection_finish() -> None:

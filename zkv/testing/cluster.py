@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Self
+from typing import BinaryIO, Self
 
 import zkv
 from zkv.client import guards
@@ -386,14 +386,15 @@ class Cluster:
                 allowed_addresses.allow(address)
         with self._log_file(name).open("ab") as log:
             self._log_starts[name] = log.tell()
-            self._running[name] = subprocess.Popen(
-                self.command(name),
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                env=without_settings(os.environ) | {LEVEL_VARIABLE: "info"},
-                process_group=self._reaper.group,
-            )
+            environment = without_settings(os.environ) | {LEVEL_VARIABLE: "info"}
+            self._running[name] = self._launch(self.command(name), log, environment, self._reaper.group)
+
+    @staticmethod
+    def _launch(command: list[str], log: BinaryIO, variables: Mapping[str, str], group: int) -> subprocess.Popen[bytes]:
+        """Start a process in the process group `group`. zkv's own tests replace this by a fork server."""
+        return subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=variables, process_group=group
+        )
 
     def command(self, name: str) -> list[str]:
         """The command line of the process, for callers that start it themselves."""

@@ -1,0 +1,1 @@
+"""A fork server, which starts the processes of test clusters without their imports."""

@@ -37,13 +37,18 @@ def misuse(run: Misuse) -> Misuse:
 
 
 class Misuser(ExitStack):
-    """Connections to one gateway. They stay open until the block ends."""
+    """Connections to one gateway. They stay open until the block ends. `divisor` has divided the gateway's budgets."""
 
-    def __init__(self, gateway: Gateway) -> None:
+    def __init__(self, gateway: Gateway, divisor: int) -> None:
         super().__init__()
         self.gateway = gateway
+        self._divisor = divisor
         self.redis = self.enter_context(redis.Redis(port=gateway.redis_port, socket_timeout=_REPLY_S))
         self.mongo = self.enter_context(pymongo.MongoClient(gateway.mongo_uri, socketTimeoutMS=_REPLY_S * 1_000)).test
+
+    def part(self, full: int) -> int:
+        """The count or size that is to this gateway's budgets what `full` is to the usual ones."""
+        return full // self._divisor
 
     def send(self, port: int, parts: Iterable[bytes]) -> socket.socket:
         """Send on a new connection until the gateway takes no more. Reads nothing."""
@@ -93,46 +98,46 @@ def _after(first: bytes, part: bytes, count: int) -> Iterator[bytes]:
 
 @misuse
 def redis_long_pipeline(m: Misuser) -> None:
-    m.drain(m.gateway.redis_port, [command("PING") * 200_000, command("ECHO", "last")], b"last\r\n")
+    m.drain(m.gateway.redis_port, [command("PING") * m.part(200_000), command("ECHO", "last")], b"last\r\n")
 
 
 @misuse
 def redis_endless_pipeline_without_reading(m: Misuser) -> None:
-    m.send(m.gateway.redis_port, repeat(command("ECHO", b"x" * 100) * 8_000, 1_500))
+    m.send(m.gateway.redis_port, repeat(command("ECHO", b"x" * 100) * 8_000, m.part(1_500)))
 
 
 @misuse
 def redis_unread_large_values(m: Misuser) -> None:
     m.redis.set("large", b"x" * MB)
-    m.ask(m.gateway.redis_port, command("GET", "large") * 1_000, connections=20)
+    m.ask(m.gateway.redis_port, command("GET", "large") * m.part(1_000), connections=20)
 
 
 @misuse
 def redis_command_of_empty_arguments(m: Misuser) -> None:
-    m.send(m.gateway.redis_port, _after(b"*100000000\r\n", b"$0\r\n\r\n" * 100_000, 1_000))
+    m.send(m.gateway.redis_port, _after(b"*100000000\r\n", b"$0\r\n\r\n" * 100_000, m.part(1_000)))
 
 
 @misuse
 def redis_unfinished_commands_of_many_connections(m: Misuser) -> None:
-    for _ in range(250):
+    for _ in range(m.part(250)):
         m.send(m.gateway.redis_port, [command("MSET", *[b"x" * MB] * 6)[:-10]])
 
 
 @misuse
 def redis_endless_transaction(m: Misuser) -> None:
-    m.send(m.gateway.redis_port, _after(command("MULTI"), command("SET", "k", b"x" * MB), 1_500))
+    m.send(m.gateway.redis_port, _after(command("MULTI"), command("SET", "k", b"x" * MB), m.part(1_500)))
 
 
 @misuse
 def redis_endless_subscriptions(m: Misuser) -> None:
-    names = ([b"%d %d %b" % (one, other, b"x" * 1_000) for other in range(1_000)] for one in range(1_200))
+    names = ([b"%d %d %b" % (one, other, b"x" * 1_000) for other in range(1_000)] for one in range(m.part(1_200)))
     m.send(m.gateway.redis_port, (command("SUBSCRIBE", *some) for some in names))
 
 
 @misuse
 def redis_subscribers_that_do_not_read(m: Misuser) -> None:
     m.ask(m.gateway.redis_port, command("SUBSCRIBE", "news"), connections=50)
-    for _ in range(400):
+    for _ in range(m.part(400)):
         m.redis.publish("news", b"x" * 200_000)
 
 
@@ -141,7 +146,7 @@ def redis_huge_replies(m: Misuser) -> None:
     m.redis.set("large", b"x" * MB)
     m.redis.sadd("members", b"x" * 1_000)
     m.ask(m.gateway.redis_port, command("SRANDMEMBER", "members", -(2**31)))
-    m.ask(m.gateway.redis_port, command("MGET", *["large"] * 2_000))
+    m.ask(m.gateway.redis_port, command("MGET", *["large"] * m.part(2_000)))
     m.ask(m.gateway.redis_port, command("SETRANGE", "large", 2**29 - 2, "x"))
 
 
@@ -154,25 +159,25 @@ def _large_keys(m: Misuser, count: int) -> list[str]:
 
 @misuse
 def redis_large_reads_of_many_connections(m: Misuser) -> None:
-    gets = b"".join(command("GET", key) for key in _large_keys(m, 50))
+    gets = b"".join(command("GET", key) for key in _large_keys(m, m.part(50)))
     m.ask(m.gateway.redis_port, gets * 4, connections=200)
 
 
 @misuse
 def redis_large_executions_of_many_connections(m: Misuser) -> None:
-    m.ask(m.gateway.redis_port, command("MGET", *_large_keys(m, 50)), connections=30)
+    m.ask(m.gateway.redis_port, command("MGET", *_large_keys(m, m.part(50))), connections=30)
 
 
 @misuse
 def redis_long_replies_of_many_connections(m: Misuser) -> None:
     m.redis.set("middle", b"x" * 10_000)
-    m.ask(m.gateway.redis_port, command("MGET", *["middle"] * 6_000), connections=24)
+    m.ask(m.gateway.redis_port, command("MGET", *["middle"] * m.part(6_000)), connections=24)
 
 
 @misuse
 def redis_large_transactions_of_many_connections(m: Misuser) -> None:
     for one in range(12):
-        growing = b"".join(command("SETRANGE", f"grown{one}-{other}", MB - 1, "x") for other in range(120))
+        growing = b"".join(command("SETRANGE", f"grown{one}-{other}", MB - 1, "x") for other in range(m.part(120)))
         m.send(m.gateway.redis_port, [command("MULTI") + growing + command("EXEC")])
     m.drain(m.gateway.redis_port, [command("MULTI") + growing + command("EXEC") + command("ECHO", "last")], b"last\r\n")
 
@@ -227,8 +232,9 @@ _ENDLESS = {
 }
 
 
-def _pipeline(*stages: dict) -> bytes:
-    return message({"aggregate": "one", "pipeline": stages, "cursor": {}, "maxTimeMS": 4_000})
+def _pipeline(m: Misuser, *stages: dict) -> bytes:
+    time_ms = max(m.part(4_000), 1_000)  # a gateway that never pauses must stall for longer than the test allows
+    return message({"aggregate": "one", "pipeline": stages, "cursor": {}, "maxTimeMS": time_ms})
 
 
 def _with_one_document(m: Misuser) -> None:
@@ -238,7 +244,7 @@ def _with_one_document(m: Misuser) -> None:
 @misuse
 def mongodb_endless_expressions(m: Misuser) -> None:
     _with_one_document(m)
-    m.ask(m.gateway.mongo_port, _pipeline({"$project": {"a": _ENDLESS}}), connections=20)
+    m.ask(m.gateway.mongo_port, _pipeline(m, {"$project": {"a": _ENDLESS}}), connections=20)
     m.ask(m.gateway.mongo_port, message({"find": "one", "filter": {"$expr": _ENDLESS}, "maxTimeMS": 2_000}))
 
 
@@ -246,9 +252,9 @@ def mongodb_endless_expressions(m: Misuser) -> None:
 def mongodb_values_that_fill_memory(m: Misuser) -> None:
     _with_one_document(m)
     growing = {"$map": {"input": _NUMBERS, "in": _NUMBERS}}
-    m.ask(m.gateway.mongo_port, _pipeline({"$project": {"a": growing}}), connections=20)
+    m.ask(m.gateway.mongo_port, _pipeline(m, {"$project": {"a": growing}}), connections=20)
     unwinding = [{"$set": {"a": _NUMBERS, "b": _NUMBERS}}, {"$unwind": "$a"}, {"$unwind": "$b"}]
-    m.ask(m.gateway.mongo_port, _pipeline(*unwinding, {"$sort": {"b": -1}}))
+    m.ask(m.gateway.mongo_port, _pipeline(m, *unwinding, {"$sort": {"b": -1}}))
 
 
 @misuse
@@ -342,13 +348,13 @@ def mongodb_temporary_files(m: Misuser) -> None:
 @misuse
 def mongodb_unread_large_documents(m: Misuser) -> None:
     m.mongo.large.replace_one({"_id": 1}, {"text": "a" * 900_000}, upsert=True)
-    m.ask(m.gateway.mongo_port, message({"find": "large"}) * 1_000, connections=20)
+    m.ask(m.gateway.mongo_port, message({"find": "large"}) * m.part(1_000), connections=20)
 
 
 @misuse
 def mongodb_open_cursors(m: Misuser) -> None:
     for number in range(20):
-        m.mongo.sorted.replace_one({"_id": number}, {"n": number, "text": "a" * 500_000}, upsert=True)
+        m.mongo.sorted.replace_one({"_id": number}, {"n": number, "text": "a" * m.part(500_000)}, upsert=True)
     for _ in range(150):
         with suppress(pymongo.errors.OperationFailure):
             m.mongo.command("find", "sorted", sort={"n": -1}, batchSize=1)
@@ -356,8 +362,9 @@ def mongodb_open_cursors(m: Misuser) -> None:
 
 @misuse
 def mongodb_unfinished_commands_of_many_connections(m: Misuser) -> None:
+    header = struct.pack("<iiii", m.part(47 * MB), 1, 0, 2013)
     for _ in range(40):
-        m.send(m.gateway.mongo_port, _after(struct.pack("<iiii", 47 * MB, 1, 0, 2013), bytes(MB), 40))
+        m.send(m.gateway.mongo_port, _after(header, bytes(MB), m.part(40)))
 
 
 @misuse
@@ -373,7 +380,7 @@ _LARGE = "/v1/tables/default/keys/large"
 @misuse
 def http_unread_large_values(m: Misuser) -> None:
     m.ask(m.gateway.http_port, request("PUT", _LARGE, bytes(MB)))
-    m.ask(m.gateway.http_port, request("GET", _LARGE) * 1_000, connections=20)
+    m.ask(m.gateway.http_port, request("GET", _LARGE) * m.part(1_000), connections=20)
 
 
 @misuse
@@ -398,12 +405,12 @@ def http_deep_documents_in_the_console(m: Misuser) -> None:
 @misuse
 def http_endless_trailers(m: Misuser) -> None:
     head = b"PUT /v1/tables/default/keys/k HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n"
-    m.send(m.gateway.http_port, _after(head, b"A: %b\r\n" % (b"x" * 1_000) * 1_000, 1_500))
+    m.send(m.gateway.http_port, _after(head, b"A: %b\r\n" % (b"x" * 1_000) * 1_000, m.part(1_500)))
 
 
 @misuse
 def http_unfinished_bodies_of_many_connections(m: Misuser) -> None:
-    for _ in range(200):
+    for _ in range(m.part(200)):
         m.send(m.gateway.http_port, [request("POST", "/v1/batch", bytes(7 * MB))[:-10]])
 
 

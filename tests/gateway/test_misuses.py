@@ -1,9 +1,16 @@
-"""Beside each misuse, a gateway with 1 GB of memory answers a second client. `-s` shows its waits and the memory."""
+"""Beside each misuse, a gateway with 1 GB of memory answers a second client. `-s` shows its waits and the memory.
+
+Outside `bin/test --full`, the gateway's budgets, the loads that fill them and the allowed memory are divided by eight.
+"""
 
 import sys
+from pathlib import Path
 
 import pytest
 
+from tests.forks.client import ForkServer
+from tests.forks.plugin import GATEWAY_IMPORTS
+from tests.gateway import budgets
 from tests.gateway.misuses import MISUSES, Misuser, command
 from tests.gateway.second_client import SecondClient, cap_memory, peak_bytes
 from zkv.testing import Cluster
@@ -26,32 +33,52 @@ OF_LIBRARIES = (
     "http_deep_documents_in_the_console",
 )
 LIBRARY_STALL_S = 0.2
+# The worst input of a library does not depend on a budget. Neither do the frames that the other two receive.
+ALWAYS_FULL = (*OF_LIBRARIES, "http_huge_batches", "all_protocols_at_once")
 WAITS_MIN, REPEATS_MAX = 200, 15  # a short misuse is repeated, for enough waits
 QUICK = ("redis_huge_replies",)  # the others have the marker `release`
-# An endless script runs until this limit. The default would hold both cores for four minutes, and show nothing more.
-WITH_SHORT_SCRIPTS = """
-import runpy
-from zkv.gateway.redis.protocol import limits
-limits.SCRIPT_COMMANDS_S_MAX = 2.0
-runpy.run_module("zkv", run_name="__main__")
-"""
 
 
-class ClusterWithShortScripts(Cluster):
-    def command(self, name: str) -> list[str]:
-        python, _, _, *arguments = usual = super().command(name)
-        return [python, "-c", WITH_SHORT_SCRIPTS, *arguments] if name.startswith("gateway") else usual
+class ClusterWithBudgets(Cluster):
+    """Its next gateway has the budgets of `budgets.divide(divisor)`."""
+
+    divisor = 1
+
+    def __init__(self) -> None:
+        self._forks: ForkServer | None = None
+        super().__init__(nodes=1)
+
+    def _launch(self, command, log, variables, group):
+        if "gateway" not in command:
+            return super()._launch(command, log, variables, group)
+        setup = f"import runpy; runpy.run_path({budgets.__file__!r})['divide']({self.divisor})\n"
+        if self.divisor == 1:
+            program = setup + "runpy.run_module('zkv', run_name='__main__')"
+            return super()._launch([sys.executable, "-c", program, *command[3:]], log, variables, group)
+        self._forks = self._forks or ForkServer(setup + GATEWAY_IMPORTS, Path.cwd())
+        return self._forks.start(command, log, variables, group)
+
+    def stop(self) -> None:
+        super().stop()
+        if self._forks is not None:
+            self._forks.close()
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    with ClusterWithShortScripts(nodes=1) as cluster:
+    with ClusterWithBudgets() as cluster:
         yield cluster
 
 
 @pytest.fixture
-def pid(cluster):
+def divisor(request, name):
+    return 1 if name in ALWAYS_FULL or request.config.getoption("suite", None) == "full" else 8
+
+
+@pytest.fixture
+def pid(cluster, divisor):
     try:
+        cluster.divisor = divisor
         cluster.start("gateway1")
         cap_memory(cluster.pid("gateway1"))
         yield cluster.pid("gateway1")
@@ -62,22 +89,22 @@ def pid(cluster):
 @pytest.mark.parametrize(
     "name", [pytest.param(one, marks=() if one in QUICK else pytest.mark.release) for one in MISUSES]
 )
-def test_second_client_is_answered(cluster, pid, name):
-    gateway, logged = cluster.gateway(), len(cluster.log("gateway1"))
-    with Misuser(gateway) as misuser:
+def test_second_client_is_answered(cluster, pid, name, divisor):
+    gateway, logged, idle = cluster.gateway(), len(cluster.log("gateway1")), peak_bytes(pid)
+    with Misuser(gateway, divisor) as misuser:
         misuser.redis.set("second", "client")
         with (
             SecondClient(pid, gateway.redis_port, command("GET", "second"), b"client\r\n") as second,
             SecondClient(pid, gateway.redis_port, command("PING"), b"PONG\r\n") as pings,  # they wait only for the loop
         ):
-            for _ in range(1 if name in QUICK + OF_LIBRARIES else REPEATS_MAX):
+            for _ in range(1 if name in QUICK + OF_LIBRARIES else REPEATS_MAX // divisor):
                 if len(second.waits_s) < WAITS_MIN:
                     MISUSES[name](misuser)
         assert cluster.died() == {}, cluster.log("gateway1")[logged:][-3_000:]
         peak = peak_bytes(pid)
     waits = f"{len(second.waits_s)} waits, p99 {second.p99_s * 1e3:.0f} ms, longest {max(second.waits_s) * 1e3:.0f} ms"
-    sys.stdout.write(f"\n{name}: {waits}, stall {pings.stall_s * 1e3:.0f} ms; {peak >> 20} MiB ")
+    sys.stdout.write(f"\n{name}: {waits}, stall {pings.stall_s * 1e3:.0f} ms; {idle >> 20} to {peak >> 20} MiB ")
     assert (second.error, pings.error) == (None, None)
     assert pings.stall_s < (LIBRARY_STALL_S if name in OF_LIBRARIES else STALL_S)
-    assert peak < PEAK_BYTES_MAX
+    assert peak - idle < (PEAK_BYTES_MAX - idle) // divisor
     assert [line for line in cluster.log("gateway1")[logged:].splitlines() if "unexpected error" in line] == []

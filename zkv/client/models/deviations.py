@@ -32,7 +32,7 @@ from zkv.client.models.values import Values
 from zkv.documents.store.catalogue.forms import NO_UUID_TESTS, TYPE_NAMES, Cause, Deviation
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.documents.text.fields import ALL_FIELDS
-from zkv.documents.values.index_entries import index_values
+from zkv.documents.values.indexed_values import index_values
 from zkv.documents.values.order import BINARY, BOOLEAN, DATE, NUMBER, OBJECT, OBJECT_ID, STRING
 
 _RANKS: Final[dict[type, int]] = {

@@ -9,7 +9,7 @@ gives a filter one spelling, `index_ranges` derives from that the `intervals` th
 from zkv.documents.query.distinct import distinct_values
 from zkv.documents.query.filter import EVERYTHING, Filter, compile_filter, is_plain
 from zkv.documents.query.index_ranges import intervals
-from zkv.documents.query.intervals import Interval
+from zkv.documents.query.interval_algebra import Interval
 from zkv.documents.query.projection import compile_projection
 from zkv.documents.query.sort import compile_sort
 from zkv.documents.query.upsert_fields import equalities

@@ -13,7 +13,7 @@ from bson import MaxKey, MinKey
 
 from zkv.documents.meter import each
 from zkv.documents.query.comparisons import RANGES
-from zkv.documents.query.intervals import SCALAR_RANKS, Interval, has_value, intersection, point, union
+from zkv.documents.query.interval_algebra import SCALAR_RANKS, Interval, has_value, intersection, point, union
 from zkv.documents.values import MISSING, sort_key
 from zkv.documents.values.order import NAN, Verbatim
 

@@ -12,7 +12,7 @@ from zkv.documents.meter import each
 from zkv.documents.query.comparisons import RANGES
 from zkv.documents.query.conditions import conditions_in_all, is_operators, regex_of
 from zkv.documents.query.expression_ranges import expression_intervals
-from zkv.documents.query.intervals import OF_TYPE, SCALAR_RANKS, Interval, complement, intersection, point, union
+from zkv.documents.query.interval_algebra import OF_TYPE, SCALAR_RANKS, Interval, complement, intersection, point, union
 from zkv.documents.query.patterns import literal_prefix
 from zkv.documents.query.value_types import type_names
 from zkv.documents.values import MISSING, order, sort_key

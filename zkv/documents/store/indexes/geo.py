@@ -20,7 +20,7 @@ from zkv.documents.store.indexes.kind import Definition, Field, Kind, check_path
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Index
-from zkv.documents.values.index_entries import index_values
+from zkv.documents.values.indexed_values import index_values
 
 _VERSION: Final = "2dsphereIndexVersion"
 _VERSIONS: Final = (2, 3, 4)  # of MongoDB; they find the same documents

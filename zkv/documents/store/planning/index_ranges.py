@@ -10,7 +10,7 @@ from bson import ObjectId
 from zkv.documents.meter import each, tick
 from zkv.documents.query import Interval, intervals
 from zkv.documents.query.index_ranges import EXCLUDED_MAX, NEGATIONS, is_wide, negated, requires_field
-from zkv.documents.query.intervals import ALL_VALUES, has_value
+from zkv.documents.query.interval_algebra import ALL_VALUES, has_value
 from zkv.documents.query.normal_form import conjuncts, normal_form
 from zkv.documents.query.sort import TIES
 from zkv.documents.store.indexes.entries import HASH_BYTES, KEPT_BYTES

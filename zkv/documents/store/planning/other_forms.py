@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 from zkv.documents.collation import Collation, without_strings
 from zkv.documents.geo.near import with_near
 from zkv.documents.query import Interval, intervals, is_plain
-from zkv.documents.query.intervals import OF_TYPE, has_value, point
+from zkv.documents.query.interval_algebra import OF_TYPE, has_value, point
 from zkv.documents.query.used_paths import filter_paths
 from zkv.documents.store.catalogue.forms import (
     GREATEST_UUID,

@@ -37,7 +37,7 @@ from zkv.documents.store.sources.dropped_collection_checks import NeedsOtherPlan
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.store.sources.text_searches import with_text_id
 from zkv.documents.text.fields import ALL_FIELDS
-from zkv.documents.values.index_entries import index_values
+from zkv.documents.values.indexed_values import index_values
 
 _TEXTS_MAX: Final = 100  # for more stored spellings, a plan reads all texts of its index
 _Range = tuple[Deviation, bytes, bytes]  # the keys of a guard in one bucket

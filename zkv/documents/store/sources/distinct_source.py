@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 from zkv.core.client.scan import ScanPage
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.meter import each
-from zkv.documents.query.intervals import SCALAR_RANKS
+from zkv.documents.query.interval_algebra import SCALAR_RANKS
 from zkv.documents.store.indexes.entries import KEPT_BYTES, entries_of
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Index

@@ -19,7 +19,7 @@ from zkv.documents.store.layout.collection import Collection, Namespace, TextRea
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.sources.text_searches import run_searches, text_prefixes
 from zkv.documents.store.writing.row_operations import Change
-from zkv.documents.values.index_entries import index_values
+from zkv.documents.values.indexed_values import index_values
 
 
 def with_written_text(collection: Collection, changes: Sequence[Change]) -> Collection | None:

@@ -5,39 +5,17 @@ To test a commit in place of the working tree, name it in the variable COMMIT_UN
 
 import json
 import os
-import subprocess
-import sys
+import shutil
 from pathlib import Path
-from typing import NamedTuple
 
 import pytest
 
 import zkv
-from tests.cluster.released_cluster import RELEASES, ROOT, extract_release
+from tests.cluster.released_cluster import LAST_RELEASE, extract_release
+from tests.released.usage.runs import HERE, run_cases, write_with
 from tests.released.usage.table import CASES
 
 pytestmark = pytest.mark.cluster
-
-
-class Earlier(NamedTuple):
-    """A release that has run the cases, and has left its cluster's data in `directory`.
-
-    `failures` has the cases that it lacks or gets wrong, whose data therefore promises nothing.
-    """
-
-    directory: Path
-    failures: dict[str, str]
-
-
-def run_cases(code: Path, directory: Path, *steps: str) -> dict[str, str]:
-    """Run the steps with the package zkv in `code`. Return the traceback of each case that fails."""
-    environment = {name: text for name, text in os.environ.items() if not name.startswith("ZKV_")}
-    environment["PYTHONPATH"] = f"{code}{os.pathsep}{ROOT}"
-    words = [sys.executable, "-m", "tests.released.usage.table", *steps]
-    subprocess.run(words, cwd=directory, env=environment, stdin=subprocess.DEVNULL, check=True)
-    report = json.loads((directory / "report.json").read_text())
-    assert Path(report["package"]).parents[1] == code
-    return {name: report["failures"][name] for name in CASES if report["failures"][name]}
 
 
 def require_none(failures: dict[str, str]) -> None:
@@ -52,17 +30,24 @@ def code(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return Path(zkv.__file__).parents[1]
 
 
-@pytest.fixture(scope="module", params=RELEASES)
-def earlier(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Earlier:
-    released = extract_release(RELEASES[request.param], tmp_path_factory.mktemp("code"))
-    directory = tmp_path_factory.mktemp("earlier")
-    return Earlier(directory, run_cases(released, directory, "write", "read"))
-
-
+@pytest.mark.promise("upgrade")
 def test_each_case_works(code: Path, tmp_path: Path) -> None:
     require_none(run_cases(code, tmp_path, "write", "read"))
 
 
-def test_what_a_release_wrote_is_read(code: Path, earlier: Earlier) -> None:
-    failures = run_cases(code, earlier.directory, "read")
-    require_none({name: text for name, text in failures.items() if name not in earlier.failures})
+def require_read(code: Path, directory: Path, cases: list[str]) -> None:
+    assert cases
+    assert set(cases) <= set(CASES), "a case that an archive has must keep its name"
+    require_none({name: text for name, text in run_cases(code, directory, "read").items() if name in cases})
+
+
+@pytest.mark.promise("upgrade")
+def test_what_the_last_release_writes_is_read(code: Path, tmp_path: Path) -> None:
+    (directory := tmp_path / "written").mkdir()
+    require_read(code, directory, write_with(extract_release(LAST_RELEASE, tmp_path / "code"), directory))
+
+
+@pytest.mark.parametrize("archive", sorted(path.name for path in HERE.glob("usage-*.tar.xz")))
+def test_what_an_earlier_release_wrote_is_read(code: Path, archive: str, tmp_path: Path) -> None:
+    shutil.unpack_archive(HERE / archive, tmp_path, filter="data")
+    require_read(code, tmp_path, json.loads((tmp_path / "expected.json").read_text())["cases"])

@@ -67,7 +67,7 @@ def in_app(value: object) -> Case:
     def declare(site: Site) -> tuple[Any, Any, Any]:
         app = site.client.app(site.name)
 
-        @app.task(result_ttl_s=3600)
+        @app.task(result_ttl_s=9 * 365 * 86_400)  # the archives keep the result
         def echo(argument: model) -> model:
             expect(argument, value)
             return argument

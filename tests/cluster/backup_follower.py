@@ -12,8 +12,8 @@ from zkv.testing import Cluster
 class Follower:
     """A process of `zkv backups follow`."""
 
-    def __init__(self, cluster: Cluster, location: str, *options: str) -> None:
-        command = ["backups", "follow", location, "--every", "500ms", "--json", "--address", cluster.address, *options]
+    def __init__(self, cluster: Cluster, location: str, *options: str, every: str = "500ms") -> None:
+        command = ["backups", "follow", location, "--every", every, "--json", "--address", cluster.address, *options]
         self.process = subprocess.Popen([sys.executable, "-m", "zkv", *command], stdout=subprocess.PIPE, text=True)
         self.points: list[dict[str, Any]] = []
 

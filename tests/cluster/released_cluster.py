@@ -2,12 +2,13 @@
 
 import fcntl
 import io
+import json
 import shutil
 import subprocess
 import sys
 import tarfile
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import pymongo
@@ -19,10 +20,8 @@ from tests.cluster.waits import wait_until
 from zkv.testing import Cluster
 from zkv.testing.cluster import coordinator_names
 
-# The tests run the code of these releases.
-RELEASES = {"0.5.0": "14ad43c0", "0.6.0": "ac9e15df", "0.7.0": "8f9f7bff", "0.8.0": "5b7480b1", "0.9.0": "090f6fba"}
-LAST_VERSION = "0.9.0"
-LAST_RELEASE = RELEASES[LAST_VERSION]
+LAST_VERSION, LAST_RELEASE = "0.9.0", "090f6fba"
+REFUSED_RELEASE = "5b7480b1"  # the one before it
 LAST_FORMAT = 10  # of its data directories, which keep that format until the upgrade is finished
 ROOT = Path(__file__).parents[2]
 COMPILED_RELEASES = ROOT / "build" / "releases"
@@ -42,7 +41,7 @@ def extract_files(commit: str, directory: Path, *paths: str) -> None:
 
 def extract_release(commit: str, directory: Path) -> Path:
     """Write the package of a commit into the directory, and return that. The caller may change its copy."""
-    if commit in RELEASES.values():
+    if commit == LAST_RELEASE:
         # The copy keeps the times of the files, so their bytecode stays valid.
         shutil.copytree(_compiled_release(commit), directory, dirs_exist_ok=True)
     else:
@@ -60,21 +59,26 @@ def _compiled_release(commit: str) -> Path:
             partial = target.with_suffix(".partial")
             shutil.rmtree(partial, ignore_errors=True)  # an interrupted run has left it
             extract_files(commit, partial, "zkv")
-            if commit == RELEASES["0.5.0"]:  # it requires an older typer
-                install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", str(partial)]
-                subprocess.run([*install, "typer>=0.28,<0.29"], check=True)
             subprocess.run([sys.executable, "-m", "compileall", "-q", partial], check=True)
             partial.rename(target)
     return target
 
 
+def formats(cluster: Cluster, *names: str) -> set[int]:
+    """Return the formats of the data directories of these processes, or of all."""
+    files = [cluster.folder_of(name) / "identity.json" for name in names or cluster.names]
+    return {json.loads(file.read_text())["format"] for file in files}
+
+
 class ReleasedCluster(Cluster):
     """A cluster whose processes in `old` run the release in the directory `code`."""
 
-    def __init__(self, code: Path, gateways: int = len(GATEWAYS), coordinators: int = 1) -> None:
+    def __init__(
+        self, code: Path, gateways: int = len(GATEWAYS), coordinators: int = 1, nodes: int = 3, data: Path | None = None
+    ) -> None:
         self.code = code
-        self.old = {*coordinator_names(coordinators), "node1", "node2", "node3", *GATEWAYS}
-        super().__init__(nodes=3, gateways=gateways, coordinators=coordinators)
+        self.old = {*coordinator_names(coordinators), *(f"node{number}" for number in range(1, nodes + 1)), *GATEWAYS}
+        super().__init__(nodes, data, gateways=gateways, coordinators=coordinators)
 
     def command(self, name: str) -> list[str]:
         """The command line of the process."""
@@ -98,23 +102,53 @@ class ReleasedCluster(Cluster):
         self.start_upgraded(name)
         self.wait_until_whole(lag_max=10_000)
 
+    def take_back(self, name: str) -> None:
+        """Restart the process with the release."""
+        assert self.terminate(name) == 0
+        self.old.add(name)
+        self.start(name)
+        self.wait_until_whole(lag_max=10_000)
+
+    def wait_until_recorded(self, protocol: int) -> None:
+        """Wait until the coordinators have recorded that all servers speak this protocol."""
+        with self.client() as client:
+            wait_until(
+                lambda: any(one and one.get("cluster_protocol") == protocol for one in client.status().values()),
+                "the protocol is recorded",
+            )
+
+    def refusal_of_old(self, name: str) -> str:
+        """Start a stopped process with the release, which must fail. Return its output."""
+        self.old.add(name)
+        ended = subprocess.run(self.command(name), capture_output=True, text=True, timeout=60, check=False)
+        self.old.remove(name)
+        assert ended.returncode
+        return ended.stderr
+
 
 class Load:
-    """Repeats a call until `stop`. Each call must succeed."""
+    """Repeats a call until `stop`. Each call must succeed. No call runs while another thread holds `pause`."""
 
     def __init__(self, call: Callable[[], object], pause_s: float = 0.02) -> None:
         self.done = 0
+        self.pause = threading.Lock()
         self._pause_s = pause_s
         self.errors: list[Exception] = []
         self._call = call
-        self._stopped = threading.Event()
+        self._is_stopped = False
+        self._hurried = threading.Event()
         self._thread = threading.Thread(target=self._run)
         self._thread.start()
 
     def stop(self) -> None:
         """Wait for the last call."""
-        self._stopped.set()
+        self._is_stopped = True
+        self.hurry()
         self._thread.join()
+
+    def hurry(self) -> None:
+        """Let the next call begin without the wait before it."""
+        self._hurried.set()
 
     def wait_for_progress(self, calls: int = 5) -> None:
         """Return after some more calls, unless the load is stopped."""
@@ -124,15 +158,14 @@ class Load:
             raise self.errors[0]
 
     def _run(self) -> None:
-        while not self._stopped.wait(self._pause_s) and not self.errors:
+        while not self.errors:
+            if self._hurried.wait(self._pause_s):
+                self._hurried.clear()
+            if self._is_stopped:
+                return
             try:
-                self._call()
+                with self.pause:
+                    self._call()
                 self.done += 1
             except (AssertionError, zkv.ZkvError, redis.RedisError, pymongo.errors.PyMongoError) as error:
                 self.errors.append(error)
-
-
-@pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[ReleasedCluster]:
-    with ReleasedCluster(extract_release(LAST_RELEASE, tmp_path)) as cluster:
-        yield cluster

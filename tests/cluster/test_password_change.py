@@ -1,41 +1,24 @@
-"""A change of a password under open clients of all interfaces, and beside a gateway of the last release."""
+"""A change of a password under open clients of all interfaces, on two gateways."""
 
 from base64 import b64encode
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
-from pathlib import Path
 
 import pymongo
 import pytest
 from pymongo.errors import PyMongoError
 
 import zkv
-from tests.cluster.released_cluster import LAST_RELEASE, RUN_RELEASE, extract_release
 from tests.cluster.users import command, target
 from tests.cluster.waits import wait_until
 from tests.gateway.access.probes import RedisConnection
 from zkv.errors import ZkvError
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 
 Reads = list[Callable[[], bool]]
-
-
-class WithOldGateway(Cluster):
-    """A secured cluster whose second gateway runs the last release from the directory `code`."""
-
-    def __init__(self, code: Path) -> None:
-        self._code = code
-        super().__init__(nodes=1, gateways=2, secure=True)
-
-    def command(self, name: str) -> list[str]:
-        """The command line of the process."""
-        python, _, _, *arguments = present = super().command(name)
-        if name != "gateway2":
-            return present
-        return [python, "-c", RUN_RELEASE, str(self._code), *arguments]
 
 
 def succeeds(call: Callable[[], object]) -> bool:
@@ -73,8 +56,8 @@ def outcomes(reads: Reads) -> set[bool]:
     return {read() for read in reads}
 
 
-def test_open_clients_work_during_a_change_and_end_with_their_password(tmp_path: Path) -> None:
-    with WithOldGateway(extract_release(LAST_RELEASE, tmp_path)) as cluster, ExitStack() as stack:
+def test_open_clients_work_during_a_change_and_end_with_their_password() -> None:
+    with Cluster(nodes=1, gateways=2, secure=True) as cluster, ExitStack() as stack:
 
         def run(*words: str, password: str = "") -> str:
             ended = command(cluster, *words, password=password)
@@ -102,7 +85,7 @@ def test_open_clients_work_during_a_change_and_end_with_their_password(tmp_path:
         run("user", "passwd", "ann", "--keep-old", password="new")
         assert run("user", "list").splitlines()[1].split()[:3] == ["ann", "app", "2"]
         run("user", "passwd", "bob", password="changed")
-        for name in ("gateway1", "gateway2"):  # the old one, too, follows changes meanwhile
+        for name in ("gateway1", "gateway2"):
             await_gateway(name, run("user", "token", "bob"))
         new_token = run("user", "token", "ann")
         new = clients("new", new_token, "gateway1", "gateway2")

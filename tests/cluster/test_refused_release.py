@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.released_cluster import RELEASES, extract_release
+from tests.cluster.released_cluster import REFUSED_RELEASE, extract_release
 from tests.processes import importing_from_cwd
 from zkv.testing import Cluster
 
@@ -24,7 +24,7 @@ def cluster() -> Iterator[Cluster]:
 
 @pytest.fixture(scope="module")
 def code(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return extract_release(RELEASES["0.7.0"], tmp_path_factory.mktemp("refused"))
+    return extract_release(REFUSED_RELEASE, tmp_path_factory.mktemp("refused"))
 
 
 def assert_refused(code: Path, *arguments: str) -> None:

@@ -13,7 +13,6 @@ import pytest
 
 import zkv
 from tests.cluster.backup_follower import Follower
-from tests.cluster.released_cluster import LAST_RELEASE, RUN_RELEASE, extract_release
 from zkv.backup.encryption import load_keys
 from zkv.backup.locations import locate
 from zkv.backup.points.recording import Recorder, record_point
@@ -26,7 +25,7 @@ from zkv.documents.store.operations.tenant_drops import delete_remains
 from zkv.testing import Cluster, run_jobs
 from zkv.testing.single_node import SingleNode
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 LARGE = "x" * 1_500_000
 NAMES = ["acme", "b/c.d"]
 KILLED_BEFORE_THE_SWITCH = """
@@ -277,26 +276,6 @@ def test_killed_restore_changes_nothing_and_its_rows_are_collected(
     assert [key for key, _ in client.scan(table=apps.TABLE) if written.encode() in key] == []
     assert run(words) == 0
     billing.assert_documents("acme")
-
-
-def test_each_release_restores_the_backups_of_the_other(
-    cluster: SingleNode, client: zkv.Client, saved: Path, tmp_path: Path
-) -> None:
-    old = [sys.executable, "-c", RUN_RELEASE, str(extract_release(LAST_RELEASE, tmp_path))]
-    billing, address = Billing(client), ["--address", cluster.address]
-    for source, *options in (
-        ["acme.zkv", "--tenant", "billing/acme"],
-        ["points", "--to", "latest", "--app", "billing"],
-        ["full.zkv", "--app", "billing"],
-    ):
-        billing.spoil("acme")
-        subprocess.run([*old, "restore", str(saved / source), *options, "--replace", *address], check=True)
-        billing.assert_documents("acme")
-    subprocess.run([*old, "backup", str(tmp_path / "old.zkv"), *address], check=True)
-    billing.spoil("acme")
-    assert command(cluster, tmp_path, "restore old.zkv --app billing --replace") == 0
-    billing.assert_documents("acme")
-    billing.assert_jobs({name: name for name in NAMES})
 
 
 def test_mistaken_delete_is_undone_under_the_load_of_other_tenants(tmp_path: Path) -> None:

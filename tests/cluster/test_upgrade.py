@@ -1,163 +1,175 @@
-"""A cluster of the last release is upgraded process by process, with its gateways, and serves all the while."""
+"""A cluster of the last release is upgraded, goes back, is upgraded again and finished, and serves all the while.
+
+The loads are in `tests/released/upgrade`.
+"""
 
 import json
 import subprocess
-from contextlib import ExitStack
-from itertools import islice
+from pathlib import Path
+from typing import NamedTuple
 
-import pymongo
 import pytest
-import redis
 
 import zkv
-from tests.cluster.backup_follower import Follower
-from tests.cluster.released_cluster import GATEWAYS, LAST_VERSION, Load, ReleasedCluster, cluster
+from tests.cluster.released_cluster import (
+    GATEWAYS,
+    LAST_FORMAT,
+    LAST_RELEASE,
+    LAST_VERSION,
+    ReleasedCluster,
+    extract_release,
+    formats,
+)
 from tests.cluster.waits import wait_until
+from tests.released.upgrade import backups, documents, programs, rows, streams
+from tests.released.upgrade.scene import Scene
 from zkv.cli.main import run
-from zkv.client.transactions.blocking import Transaction
-from zkv.testing import Cluster
+from zkv.core.protocol.versions import PROTOCOL_VERSION
+from zkv.storage.data_dir import FORMAT
 
-__all__ = ["cluster"]
+pytestmark = pytest.mark.cluster
 
-LARGE = bytes(2_000_000)
-
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
-
-
-def transfer(txn: Transaction) -> None:
-    txn.increment("ada", -1)
-    txn.increment("grace", 1)
+DOWN = "node3"  # at the finish
+FINISHED = f"the upgrade of the cluster to protocol {PROTOCOL_VERSION} is finished"
 
 
-def gateway_load(cluster: Cluster, name: str, stack: ExitStack) -> Load:
-    """Each call adds 1 to a Redis counter, a Redis list and a document, which all gateways share."""
-    database = stack.enter_context(redis.from_url(cluster.gateway(name).redis_url))
-    mongo = stack.enter_context(pymongo.MongoClient(cluster.gateway(name).mongo_uri))
+class Orders(NamedTuple):
+    """The order of the restarts in each pass. node4 joins in the first."""
 
-    def call() -> None:
-        database.incr("count")
-        database.rpush("list", "x" * 100)
-        mongo.shop.counts.update_one({"_id": 1}, {"$inc": {"count": 1}})
-
-    load = Load(call)
-    stack.callback(load.stop)
-    return load
+    up: str
+    back: str
+    again: str
 
 
-def write_each_kind(client: zkv.Client, name: str) -> None:
-    """An increment with a TTL, a transaction of several parts, and a large value, under keys that begin with `name`."""
-    assert client.increment(f"{name}/rate", ttl_s=600) == 1
-    assert client.get_entry(f"{name}/rate").ttl_s > 0
-    keys = [f"{name}/many{number}" for number in range(2_000)]
-    client.transact(lambda txn: [txn.put(key, "v") for key in keys])
-    assert dict(client.scan(prefix=f"{name}/many")) == {key.encode(): b"v" for key in keys}
-    client.put(f"{name}/large", LARGE)
-    assert client.get(f"{name}/large") == LARGE
+ORDERS = {
+    "coordinator first": Orders(
+        up="coordinator node1 node4 gateway1 node2 node3 gateway2",
+        back="node4 node2 gateway1 coordinator node3 node1 gateway2",
+        again="coordinator node1 node2 node3 node4 gateway1 gateway2",
+    ),
+    "gateways first, three coordinators": Orders(
+        up="gateway1 gateway2 node1 node4 coordinator2 node2 node3 coordinator coordinator3",
+        back="coordinator coordinator3 coordinator2 gateway1 node1 node2 node3 node4 gateway2",
+        again="node3 coordinator3 node4 gateway1 coordinator node1 gateway2 coordinator2 node2",
+    ),
+}
 
 
-def reminder(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> str:
-    """What `zkv status` says about the upgrade."""
-    capsys.readouterr()
-    assert run(["status", "--json", "--address", cluster.address]) == 0
-    return json.loads(capsys.readouterr().out)["upgrade"] or ""
+class Upgrade:
+    """The steps of the operator, and what must hold after each."""
+
+    def __init__(self, scene: Scene, capsys: pytest.CaptureFixture[str]) -> None:
+        self._scene, self._cluster, self._capsys = scene, scene.cluster, capsys
+        self.followed, self.tenants = backups.FollowedRows(scene), programs.Tenants(scene)
+        simple = (rows.Counters, rows.Locks, rows.Expiry, rows.Drops, programs.Bank)
+        simple += (documents.LargeDocuments, documents.CutCollections, documents.ShardKeys)
+        simple += (streams.OpenStreams, streams.Tokens, streams.Times)
+        self._subjects = [self.followed, self.tenants, *(subject(scene) for subject in simple)]
+
+    def restart_all(self, order: str, *, is_old: bool, stage: int | None = None) -> None:
+        for name in order.split():
+            self._scene.wait_for_progress()
+            if name in (*self._cluster.names, *GATEWAYS):
+                self._scene.restart(name, is_old=is_old)
+            else:
+                self._join(name)
+            wait_until(self._status_names_the_older, "`zkv status` names each older process")
+            if self._cluster.old:
+                assert self._run("upgrade", "finish") != 0
+                assert self._capsys.readouterr().err.count(f"({LAST_VERSION})") == len(self._cluster.old)
+            if name == GATEWAYS[0] and stage is not None:
+                self.exercise(stage)
+            assert formats(self._cluster) == {LAST_FORMAT}
+        self._scene.wait_for_progress()
+
+    def exercise(self, stage: int) -> None:
+        for subject in self._subjects:
+            subject.exercise(stage)
+
+    def finish(self) -> None:
+        wait_until(lambda: self._run("upgrade", "finish") == 0, "the upgrade is finished")
+
+    def check(self) -> None:
+        self._scene.wait_for_progress()
+        self._scene.stop_loads()
+        for subject in reversed(self._subjects):
+            subject.check()
+
+    def _join(self, name: str) -> None:
+        self._cluster.start(name)
+        shard_map = self._scene.client.shard_map
+
+        def has_replica() -> bool:
+            return any(voter.node == name for shard in shard_map().shards for voter in shard.membership.voters)
+
+        wait_until(has_replica, f"{name} has a replica")
+
+    def _status_names_the_older(self) -> bool:
+        """The status knows a gateway only from its first report on."""
+        assert self._run("status", "--json") == 0
+        status = json.loads(self._capsys.readouterr().out)
+        gateways = {one["id"]: one["version"] for one in status["gateways"] or ()}
+        old = self._cluster.old
+        is_mixed = len(old) < len(self._cluster.running())
+        wanted = {name: LAST_VERSION if name in old else zkv.__version__ for name in GATEWAYS}
+        return gateways == wanted and (status["upgrade"] or "").count(LAST_VERSION) == len(old) * is_mixed
+
+    def _run(self, *words: str) -> int:
+        self._capsys.readouterr()
+        return run([*words, "--address", self._cluster.address])
 
 
-def _older_in_refusal(finish: list[str], capsys: pytest.CaptureFixture[str]) -> int:
-    """Return how many older processes the command names. It knows a gateway only from its first report on."""
-    assert run(finish) != 0
-    return capsys.readouterr().err.count(f"({LAST_VERSION})")
+def require_refusals(cluster: ReleasedCluster, directory: Path) -> None:
+    """The last release is refused at each marked directory, and as a process that tries to join. DOWN is stopped."""
+    assert formats(cluster, DOWN) == {LAST_FORMAT}
+    assert FINISHED in cluster.refusal_of_old(DOWN)
+    empty = cluster.released("node", "--id", "node9", "--data", str(directory), "--join", cluster.address)
+    joined = subprocess.run([*empty, "--listen", cluster.address_of(DOWN)], capture_output=True, text=True, timeout=60)
+    assert (joined.returncode != 0, FINISHED in joined.stderr) == (True, True), joined.stderr
+
+    cluster.start(DOWN)
+    cluster.wait_until_whole(lag_max=10_000)
+    wait_until(lambda: formats(cluster) == {FORMAT}, "each directory has the new format")
+    for name in ("node1", "coordinator"):
+        assert cluster.terminate(name) == 0
+        assert f"is of format {FORMAT}, written by a newer zkv" in cluster.refusal_of_old(name)
+        cluster.start(name)
+        cluster.wait_until_whole(lag_max=10_000)
 
 
-def test_cluster_serves_while_it_is_upgraded(cluster: ReleasedCluster, capsys: pytest.CaptureFixture[str]) -> None:
-    with ExitStack() as stack:
-        client = stack.enter_context(cluster.client(timeout_s=30))
-        database = stack.enter_context(redis.from_url(cluster.redis_url))
-        counts = stack.enter_context(pymongo.MongoClient(cluster.mongo_uri)).shop.counts
-        counts.insert_one({"_id": 1, "count": 0})
-        assert database.info()["zkv_version"] == LAST_VERSION
-        transfers = Load(lambda: client.transact(transfer))
-        stack.callback(transfers.stop)
-        running = {name: gateway_load(cluster, name, stack) for name in GATEWAYS}
-        loads, versions = [*running.values()], []
-        finish = ["upgrade", "finish", "--address", cluster.address]
-        names = ("node1", "gateway1", "coordinator", "node2", "node3", "gateway2")
-        for older, name in zip(range(len(names), 0, -1), names, strict=True):
-            wait_until(lambda count=older: _older_in_refusal(finish, capsys) == count, "it names each older process")
-            if name in running:
-                running[name].stop()
-            cluster.upgrade(name)
-            if name in running:
-                loads.append(gateway_load(cluster, name, stack))
-            write_each_kind(client, name)
-            client.create_table("scratch", shards=2)
-            versions.append(client.put("key", name, table="scratch"))
-            client.drop_table("scratch")
-            for load in (transfers, *loads):
-                load.wait_for_progress()
-            wait_until(lambda left=older - 1: reminder(cluster, capsys).count(LAST_VERSION) == left, "it has reported")
-        assert (run(finish), reminder(cluster, capsys)) == (0, "")
-        for load in (transfers, *loads):
-            load.stop()
-            assert load.errors == []
-        assert versions == sorted(set(versions)), "each table continues the versions of the dropped one"
-        calls = sum(load.done for load in loads)
-        assert (int(database.get("count")), database.llen("list"), counts.find_one()["count"]) == (calls, calls, calls)
-        assert database.info()["zkv_version"] == zkv.__version__
-        assert (int(client.get("ada")), int(client.get("grace"))) == (-transfers.done, transfers.done)
-    command = cluster.released("get", "grace", "--address", cluster.address)
-    found = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert (found.returncode, found.stdout) == (0, f"{transfers.done}\n"), "a client of the last release works"
-    for words in (["tune", "--spread", "on"], ["upgrade", "finish"]):
-        subprocess.run(cluster.released(*words, "--address", cluster.address), check=True)
+@pytest.mark.promise("upgrade", cases=["coordinator first"])
+@pytest.mark.rule(28, cases=["coordinator first"])
+@pytest.mark.stored_format(11, cases=["coordinator first"])
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("order", ORDERS)
+def test_upgrade_is_taken_back_repeated_and_finished_under_load(
+    order: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    orders, code = ORDERS[order], extract_release(LAST_RELEASE, tmp_path / "code")
+    with (
+        ReleasedCluster(code, coordinators=orders.up.count("coordinator")) as cluster,
+        Scene(cluster, tmp_path) as scene,
+    ):
+        upgrade = Upgrade(scene, capsys)
+        upgrade.restart_all(orders.up, is_old=False, stage=0)
+        cluster.wait_until_recorded(PROTOCOL_VERSION)
+        upgrade.followed.save(upgrade.tenants.FIRST)
+        upgrade.restart_all(orders.back, is_old=True, stage=1)
+        upgrade.restart_all(orders.again, is_old=False)
+        cluster.wait_until_recorded(PROTOCOL_VERSION)
 
+        cluster.kill(DOWN)
+        upgrade.finish()
+        running = [name for name in cluster.names if name != DOWN]
+        wait_until(lambda: formats(cluster, *running) == {FORMAT}, "the running processes mark their directories")
+        require_refusals(cluster, tmp_path / "node9")
+        upgrade.exercise(stage=2)
+        upgrade.check()
+        cluster.wait_until_whole()
+        read = cluster.released("get", "grace", "--address", cluster.address)
+        assert subprocess.check_output(read).strip() == scene.client.get("grace"), "a client of the last release works"
+        assert cluster.died() == {}
 
-def test_continuous_backup_and_changefeed_run_while_the_nodes_are_upgraded(cluster: ReleasedCluster) -> None:
-    """Leaders of both releases serve the changefeed, so it shows whether their replicas have the same versions."""
-    (cluster.code / "points").mkdir()
-    location, written = str(cluster.code / "points"), []
-    with ExitStack() as stack:
-        client = stack.enter_context(cluster.client(timeout_s=30))
-        client.create_table("rows", shards=3)
-        feed = client.watch(table="rows", timeout_s=30)
-
-        def write() -> None:
-            key = b"%d" % len(written)
-            written.append((key, client.put(key, "v", ttl_s=5_000, table="rows")))
-            client.expire(key, 9_000 if len(written) % 2 else None, table="rows")
-
-        load = Load(write, 0.1)
-        stack.callback(load.stop)
-        follower, seen = stack.enter_context(Follower(cluster, location)), []
-        for name in ("node1", "coordinator", "node2", "node3"):
-            cluster.upgrade(name)
-            load.wait_for_progress()
-            seen += [(change.key, change.version) for change in islice(feed, len(written) - len(seen))]
-        follower.next_point()
-        load.wait_for_progress()
-        load.stop()
-        seen += [(change.key, change.version) for change in islice(feed, len(written) - len(seen))]
-        assert (load.errors, sorted(seen)) == ([], sorted(written))
-        restore = ["restore", location, "--address", cluster.address, "--table", "rows", "--as", "restored"]
-        assert run([*restore, "--to", follower.point_after_now()]) == 0
-        for number, (key, version) in enumerate(written, 1):
-            assert client.get_entry(key, table="rows").version == version
-            assert ((client.get_entry(key, table="restored").ttl_s or 0) + 999) // 1_000 == 9 * (number % 2)
-
-
-def test_only_an_upgraded_gateway_moves_a_collection_into_another_database(cluster: ReleasedCluster) -> None:
-    for name in ("coordinator", "node1", "node2", "node3"):
-        cluster.upgrade(name)
-    with pymongo.MongoClient(cluster.mongo_uri) as old:
-        old.admin.command("shardCollection", "shop.sharded", key={"_id": "hashed"})
-        for name in ("plain", "sharded"):
-            old.shop[name].insert_one({"_id": 1})
-            with pytest.raises(pymongo.errors.OperationFailure, match="upgrade this client or gateway"):
-                old.admin.command("renameCollection", f"shop.{name}", to=f"bank.{name}")
-            old.shop[name].insert_one({"_id": 2})
-            old.shop[name].rename(f"{name}2")
-    for name in GATEWAYS:
-        cluster.upgrade(name)
-    with pymongo.MongoClient(cluster.mongo_uri) as new:
-        for name in ("plain", "sharded"):
-            new.admin.command("renameCollection", f"shop.{name}2", to=f"bank.{name}")
-            assert new.bank[name].count_documents({}) == 2
+    with ReleasedCluster(code, gateways=0, nodes=1) as old, old.client(timeout_s=60) as client:
+        upgrade.followed.restore_saved(old, upgrade.tenants.FIRST)
+        upgrade.tenants.check_restored(client)

@@ -50,9 +50,8 @@ def test_changelog_names_each_break() -> None:
     assert [one for one in BREAKS if one.changelog not in newest] == []
 
 
-@pytest.mark.promise("programs")
+@pytest.mark.promise("upgrade")
 @pytest.mark.cluster
-@pytest.mark.release
 def test_guides_run(tmp_path: Path) -> None:
     release, reader = tmp_path / "release", tmp_path / "reader"
     extract_files(LAST_RELEASE, release, "docs", "mkdocs.yml")
@@ -69,9 +68,8 @@ def test_guides_run(tmp_path: Path) -> None:
         assert workplace.cluster.died() == {}
 
 
-@pytest.mark.promise("programs")
+@pytest.mark.promise("upgrade")
 @pytest.mark.cluster
-@pytest.mark.release
 def test_shop_passes_its_tests(tmp_path: Path) -> None:
     pytest.importorskip("fastapi")
     extract_files(LAST_RELEASE, tmp_path, "examples/shop")

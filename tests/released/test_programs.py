@@ -20,7 +20,7 @@ def is_broken(outcome: Outcome) -> bool:
     return raised is not None and hasattr(builtins, raised[1])
 
 
-@pytest.mark.promise("programs")
+@pytest.mark.promise("upgrade")
 @pytest.mark.cluster
 def test_each_difference_from_the_last_release_has_a_reason(tmp_path: Path) -> None:
     released = extract_release(LAST_RELEASE, tmp_path / "code")

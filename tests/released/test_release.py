@@ -6,6 +6,7 @@ The releases are 0.1.0 (commit 04d6348), 0.2.0 (2a8a7f40), 0.3.0 (31edf707), 0.4
 
 import hashlib
 import json
+import subprocess
 import tarfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,7 +18,8 @@ import pytest
 from pymongo import MongoClient
 from redis import Redis
 
-from tests.cluster.released_cluster import LAST_FORMAT, LAST_RELEASE, ROOT
+from tests.cluster.released_cluster import LAST_FORMAT, LAST_RELEASE, ROOT, ReleasedCluster, extract_release, formats
+from tests.cluster.waits import wait_until
 from tests.released import stored_desk, stored_library, stored_tenants
 from tests.released.clients import command, connected
 from tests.released.stored import AFTER_THE_CURSOR, describe, redis_keys
@@ -27,6 +29,7 @@ from zkv.backup.locations import open_location
 from zkv.backup.points.chain_watch import ChainWatch
 from zkv.backup.points.stored import timeline_of
 from zkv.cli.main import run
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.errors import InvalidRequest
 from zkv.storage.data_dir import FORMAT
 from zkv.testing import Cluster
@@ -54,17 +57,13 @@ def extract(name: str, directory: Path) -> None:
         archive.extractall(directory, filter="data")
 
 
-@pytest.mark.promise("programs")
+@pytest.mark.promise("upgrade")
 @pytest.mark.interpreted  # a compiled class does not show its arguments
 def test_only_the_removed_names_of_the_last_release_are_missing() -> None:
     released = json.loads((HERE / f"surface-{LAST_RELEASE}.json").read_text())
     assert sorted(missing(released, surface())) == sorted(REMOVED)
     changelog = (ROOT / "CHANGELOG.md").read_text()
     assert [name for name in REMOVED if name.split()[-1] not in changelog] == []
-
-
-def formats(cluster: Cluster) -> set[int]:
-    return {json.loads((cluster.folder_of(name) / "identity.json").read_text())["format"] for name in cluster.names}
 
 
 @pytest.mark.stored_format(2)
@@ -97,7 +96,6 @@ def test_data_of_all_interfaces_opens_whole(tmp_path: Path, data_format: int) ->
 
 
 @pytest.mark.stored_format(3, cases=["0.2.0"])
-@pytest.mark.release
 @pytest.mark.parametrize(
     ("data_format", "arguments"),
     [
@@ -177,7 +175,6 @@ def test_data_of_format_8_opens_whole(tmp_path: Path) -> None:
     assert stored_library.owners(location) == expected["location"][::-1], "the owner prunes only its own backup"
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("source", ["encrypted", "continuous"])
 def test_backup_of_format_8_is_restored_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str) -> None:
     extract(ARCHIVES[8], tmp_path)
@@ -232,6 +229,27 @@ def test_tenants_of_format_9_open_whole(tmp_path: Path, source: str) -> None:
         assert billing.run_jobs() == [(held, "acme")]
 
 
+def test_cluster_whose_last_upgrade_was_never_finished_is_upgraded(tmp_path: Path) -> None:
+    """Such a cluster has the setting `old_clients`, and text indexes in the plain form."""
+    extract(ARCHIVES[9], tmp_path)
+    expected, code = (
+        json.loads((tmp_path / "expected.json").read_text()),
+        extract_release(LAST_RELEASE, tmp_path / "code"),
+    )
+    with ReleasedCluster(code, gateways=0, data=tmp_path / "data") as cluster, cluster.client(timeout_s=120) as client:
+        cluster.wait_until_recorded(PROTOCOL_VERSION - 1)
+        for name in cluster.names:
+            cluster.upgrade(name)
+        billing = stored_tenants.Billing(client, "computed")
+        assert billing.describe("acme") == expected["acme"]
+        by_last_release = subprocess.check_output(cluster.released("upgrade", "finish", "--address", cluster.address))
+        assert b"has enabled ranked text indexes" in by_last_release, "this coordinator has read the setting"
+        assert formats(cluster) == {LAST_FORMAT}
+        command(cluster, "upgrade", "finish")
+        wait_until(lambda: formats(cluster) == {FORMAT}, "each directory has the new format")
+        assert billing.describe("ä") == expected["ä"]
+
+
 @pytest.mark.stored_format(10)
 @pytest.mark.parametrize("source", SOURCES)
 def test_app_of_format_10_opens_whole(tmp_path: Path, source: str) -> None:
@@ -266,7 +284,6 @@ def change_collections(database: Redis) -> list[tuple[bytes, object, bool]]:
     return [*redis_keys(database), (b"pending", database.xpending("stream", "workers"), False)]
 
 
-@pytest.mark.release
 def test_redis_collections_of_format_3_become_trees_that_a_backup_restores(tmp_path: Path) -> None:
     extract(ARCHIVES[3], tmp_path)
     with Cluster(nodes=3, data=tmp_path / "data", secure=True) as cluster:

@@ -1,14 +1,8 @@
 """The option `unique` of a task, as its callers and its function see it."""
 
-import sys
-from pathlib import Path
-from subprocess import PIPE, Popen
-
 import pytest
 
 import zkv
-from tests.cluster.released_cluster import LAST_RELEASE, extract_release
-from tests.processes import importing_from_cwd
 from zkv.testing import run_jobs
 
 pytestmark = pytest.mark.cluster
@@ -76,34 +70,3 @@ def test_job_with_a_transaction_commits_before_its_follow_up(app: zkv.App, is_as
     again = app.task(awaited if is_async else blocking, unique="waiting").using(id="page")
     again.enqueue(1)
     assert (run_jobs(app), app.client.get("sum")) == (2, b"11")
-
-
-OLD_WORKER = """
-import sys, zkv
-from zkv.testing import run_jobs
-
-app = zkv.App("site")
-
-@app.task(max_attempts=1)
-def publish(edit: int) -> None:
-    print(edit, flush=True)
-    sys.stdin.readline()
-
-run_jobs(app)
-run_jobs(app)
-"""
-
-
-@pytest.mark.slow
-@pytest.mark.release
-def test_worker_of_the_last_release_runs_a_follow_up(app: zkv.App, tmp_path: Path) -> None:
-    @app.task(unique="waiting")
-    def publish(edit: int) -> None: ...
-
-    job, code = publish.using(id="page").enqueue(1), extract_release(LAST_RELEASE, tmp_path / "code")
-    command = [sys.executable, "-c", OLD_WORKER]
-    with Popen(command, cwd=code, env=importing_from_cwd(), stdin=PIPE, stdout=PIPE, text=True) as worker:
-        assert worker.stdout.readline() == "1\n"
-        assert publish.using(id="page").enqueue(2).is_new
-        assert worker.communicate()[0] == "2\n"
-    assert (worker.returncode, job.status().state) == (0, "absent")

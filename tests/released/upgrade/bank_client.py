@@ -1,20 +1,24 @@
-"""`python bank_client.py CODE ADDRESS SEED` moves money and a token, with the package `zkv` in the directory CODE.
+"""A program that moves money and a token. Its argument is a seed.
 
-For each line of its input, it runs a round of transactions, and prints "done".
-It fails if any attempt has seen a wrong total, or the token in both places or in neither.
+It prints the release of its library. For each line of its input, it then runs a transfer and an audit, and prints
+"done". It fails if any attempt has seen a wrong total, or the token in both places or in neither.
 """
 
+import os
 import sys
 from random import Random
 
-ACCOUNTS, MONEY, TRANSFERS = 3, 100, 15
+import zkv
+
+ACCOUNTS, MONEY = 3, 100
 
 
-def main(code: str, address: str, seed: str) -> None:
-    sys.path.insert(0, code)
-    import zkv
+def say(line: str) -> None:
+    sys.stdout.write(f"{line}\n")
+    sys.stdout.flush()
 
-    assert zkv.__file__.startswith(code)
+
+def main(seed: str) -> None:
     rng, seen = Random(seed), set()
 
     def audit(bank: zkv.Database) -> None:
@@ -29,13 +33,13 @@ def main(code: str, address: str, seed: str) -> None:
         target.insert_one(source.find_one_and_delete({"_id": 1}))
         audit(bank)
 
-    with zkv.connect(address, timeout_s=60) as client:
+    with zkv.connect(os.environ["ZKV_ADDRESS"], timeout_s=60) as client:
+        say(zkv.__version__)
         for _ in sys.stdin:
-            for function in (transfer, audit) * TRANSFERS:
+            for function in (transfer, audit):
                 client.documents("bank").transact(function, timeout_s=60)
             assert seen == {(ACCOUNTS * MONEY, 1)}, seen
-            sys.stdout.write("done\n")
-            sys.stdout.flush()
+            say("done")
 
 
 if __name__ == "__main__":

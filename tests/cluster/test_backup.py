@@ -105,6 +105,21 @@ def test_backup_during_transfers_restores_one_moment(client: zkv.Client, zkv_clu
     assert [info.start for info in shard_map.shards if info.table == east.table] == [b"", b"g", b"m"]
 
 
+@pytest.mark.promise("versions")
+def test_restore_into_a_new_cluster_repeats_no_version(
+    client: zkv.Client, zkv_cluster: Cluster, tmp_path: Path
+) -> None:
+    path = str(tmp_path / "backup.zkv")
+    client.put("stock", "saved")
+    assert run(["backup", path, "--address", zkv_cluster.address]) == 0
+    lost_version = max(client.put("stock", "lost") for _ in range(20))
+    with Cluster(nodes=1) as cluster, cluster.client(timeout_s=30) as restored:
+        assert run(["restore", path, "--table", "default", "--address", cluster.address]) == 0
+        entry = restored.get_entry("stock")
+    assert entry.value == b"saved"
+    assert entry.version > lost_version
+
+
 def test_tokens_rise_across_restores(tmp_path: Path) -> None:
     path = str(tmp_path / "backup.zkv")
     with Cluster(nodes=1) as cluster, cluster.client(timeout_s=30) as client:

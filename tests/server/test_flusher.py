@@ -142,6 +142,7 @@ def test_done_raises_failed_flush_and_later_writes_are_refused(flusher: Flush, d
         finished(flusher, ticket)
 
 
+@pytest.mark.rule(6)
 def test_full_disk_drops_later_batches_until_resubmitted(flusher: Flush, disk: GatedDisk, tmp_path: Path) -> None:
     disk.full = True
     first = flusher.submit(payload(1, size=5_000))

@@ -284,3 +284,29 @@ def test_disk_is_stalled_after_long_flush(tmp_path: Path) -> None:
     assert not store.is_disk_stalled(1_900)
     assert store.is_disk_stalled(2_000)
     store.close()
+
+
+@pytest.mark.interpreted
+def test_batch_counts_as_flushed_only_when_its_ticket_is_done(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    store.write(Effects(log=LOGGED), 0)
+    with monkeypatch.context() as slow_disk:
+        slow_disk.setattr(type(store.flusher), "done", lambda flusher: 0)
+        assert not store.flushed()
+    assert store.flushed()
+    store.close()
+
+
+@pytest.mark.interpreted
+def test_failed_flush_during_a_turn_refuses_the_next_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def failing(disk: Disk, file: int) -> None:
+        raise FlushFailed("a flush failed: Input/output error")
+
+    store = Store(tmp_path / "n1", name="n1", role="node", engine="sqlite", threaded=False)
+    with monkeypatch.context() as broken:
+        broken.setattr(Disk, "flush", failing)
+        store.write(Effects(log=LOGGED), 0)
+        with pytest.raises(FlushFailed):
+            store.flushed()
+    store.close()
+    with pytest.raises(CorruptionError, match=r"a flush failed.*Input/output error"):
+        Store(tmp_path / "n1", name="n1", role="node", engine="sqlite", threaded=False)

@@ -25,7 +25,7 @@ def test_no_count_has_risen() -> None:
 
 
 @measurable
-@pytest.mark.slow
+@pytest.mark.release  # it checks the measurement, not the product
 def test_two_runs_count_the_same_in_each_function() -> None:
     assert table.measure() == table.measure()
 

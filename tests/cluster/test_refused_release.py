@@ -11,7 +11,7 @@ from tests.cluster.released_cluster import REFUSED_RELEASE, extract_release
 from tests.processes import importing_from_cwd
 from zkv.testing import Cluster
 
-pytestmark = [pytest.mark.cluster, pytest.mark.release]
+pytestmark = pytest.mark.cluster
 
 CAUSE = "more than one version apart they do not work together, so upgrade one version at a time"
 

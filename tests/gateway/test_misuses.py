@@ -36,7 +36,8 @@ LIBRARY_STALL_S = 0.2
 # The worst input of a library does not depend on a budget. Neither do the frames that the other two receive.
 ALWAYS_FULL = (*OF_LIBRARIES, "http_huge_batches", "all_protocols_at_once")
 WAITS_MIN, REPEATS_MAX = 200, 15  # a short misuse is repeated, for enough waits
-QUICK = ("redis_huge_replies",)  # the others have the marker `release`
+ONCE = ("redis_huge_replies",)  # it is not repeated, because each merge runs it
+RELEASE = ("all_protocols_at_once",)  # the manual does not promise that 1 GB suffices for it
 
 
 class ClusterWithBudgets(Cluster):
@@ -86,8 +87,9 @@ def pid(cluster, divisor):
         cluster.kill("gateway1")
 
 
+@pytest.mark.rule(50, 51, cases=["redis_huge_replies"])
 @pytest.mark.parametrize(
-    "name", [pytest.param(one, marks=() if one in QUICK else pytest.mark.release) for one in MISUSES]
+    "name", [pytest.param(one, marks=pytest.mark.release if one in RELEASE else ()) for one in MISUSES]
 )
 def test_second_client_is_answered(cluster, pid, name, divisor):
     gateway, logged, idle = cluster.gateway(), len(cluster.log("gateway1")), peak_bytes(pid)
@@ -97,7 +99,7 @@ def test_second_client_is_answered(cluster, pid, name, divisor):
             SecondClient(pid, gateway.redis_port, command("GET", "second"), b"client\r\n") as second,
             SecondClient(pid, gateway.redis_port, command("PING"), b"PONG\r\n") as pings,  # they wait only for the loop
         ):
-            for _ in range(1 if name in QUICK + OF_LIBRARIES else REPEATS_MAX // divisor):
+            for _ in range(1 if name in (*ONCE, *OF_LIBRARIES) else REPEATS_MAX // divisor):
                 if len(second.waits_s) < WAITS_MIN:
                     MISUSES[name](misuser)
         assert cluster.died() == {}, cluster.log("gateway1")[logged:][-3_000:]

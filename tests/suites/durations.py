@@ -20,9 +20,9 @@ from pathlib import Path
 
 QUICK, VARIANTS, RELEASE = "quick", "variants", "release"
 
-QUICK_BUDGET_S = 340  # with the installation and the collection, three minutes
-GATE_BUDGET_S = 2_500  # of plain tests, witnesses and turns; with the other steps of `.ci/run`, twenty minutes
-LONG_S = 0.5  # a plain test leaves the quick suite if its cases together take so long
+QUICK_BUDGET_S = 310  # with the installation and the collection, three minutes
+GATE_BUDGET_S = 2_400  # of plain tests, witnesses and turns; with the other steps of `.ci/run`, twenty minutes
+LONG_S = 0.2  # a plain test leaves the quick suite if its cases together take so long
 UNRECORDED_FILE_S = 1
 UNRECORDED_SLOW_S = 20  # for a slow witness, and for the variants of a file
 

@@ -10,8 +10,8 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-CHANGED_BUDGET_S = 150
-DRAWN_BUDGET_S = 120
+CHANGED_BUDGET_S = 120
+DRAWN_BUDGET_S = 90
 _SLICE_S = 30
 _SLICE_S_MIN = 2  # each worker imports the file
 _RECENT_COMMITS = 30  # one push can bring many

@@ -40,7 +40,8 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import CURRENT
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths, filter_paths
-from zkv.documents.store.catalogue.forms import Cause, Deviation, WantedGuard
+from zkv.documents.store.caches.known_declarations import WantedGuard
+from zkv.documents.store.catalogue.forms import Cause, Deviation
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import Collection, TextReader
 from zkv.documents.updates.update import Targets, Update

@@ -16,7 +16,7 @@ from zkv.core.client.steps import Steps
 from zkv.core.formats import tenants
 from zkv.documents.bulk_writes import Outcome, Statement
 from zkv.documents.errors import Code, DocumentError, WriteConflict
-from zkv.documents.store.catalogue.known_declarations import Declared, Status
+from zkv.documents.store.caches.known_declarations import Declared, Status
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.first_writes import DOCUMENTS_MAX, FirstWrite
 from zkv.documents.store.index_builds.declarations import Declarations, Escapes

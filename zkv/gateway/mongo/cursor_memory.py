@@ -13,9 +13,9 @@ from typing import Any, Final
 from zkv.core.client.changefeeds.changefeed import ChangeBatch
 from zkv.core.client.scan import ScanPage
 from zkv.documents.meter import Hold, held_bytes
+from zkv.documents.store.caches.recent_documents import RecentEntries
 from zkv.documents.store.catalogue.access_rights import Authority
 from zkv.documents.store.catalogue.catalogue import Catalogue
-from zkv.documents.store.catalogue.recent_documents import RecentEntries
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.requests import Steps
 from zkv.errors import ZkvError

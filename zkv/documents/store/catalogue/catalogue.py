@@ -23,9 +23,9 @@ from zkv.core.shard.commands import Delete, Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.environment import Environment
 from zkv.documents.errors import Code, DocumentError
+from zkv.documents.store.caches.collection_cache import CollectionCache, InheritedCache
 from zkv.documents.store.catalogue import due_records
 from zkv.documents.store.catalogue.access_rights import ALL, Authority
-from zkv.documents.store.catalogue.collection_cache import CollectionCache, InheritedCache
 from zkv.documents.store.catalogue.gates import Gate
 from zkv.documents.store.catalogue.index_library_versions import for_new_collection, id_index
 from zkv.documents.store.catalogue.name_rules import check_database, check_name, check_new_name, is_temporary

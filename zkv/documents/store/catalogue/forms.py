@@ -12,8 +12,9 @@ from bson.binary import UUID_SUBTYPE
 
 from zkv.documents.query import Filter
 from zkv.documents.query.used_paths import Paths
+from zkv.documents.store.caches.known_declarations import WantedGuard
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.layout.collection import Collection, Index, TextReader
+from zkv.documents.store.layout.collection import Collection, TextReader
 from zkv.documents.updates.update import Update
 from zkv.documents.values import encode_key, order
 
@@ -59,13 +60,6 @@ class Deviation(NamedTuple):
     has_nulls: bool = False
     has_arrays: bool = False
     texts: tuple[str, ...] | None = None
-
-
-class WantedGuard(NamedTuple):
-    """A guard index that is not built. `path` is that of its deviation, if a query has lacked it."""
-
-    guard: Index
-    path: str | None = None
 
 
 class TextSearch(NamedTuple):

@@ -22,7 +22,7 @@ from zkv.core.shard.commands import Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.environment import Environment
-from zkv.documents.store.catalogue.eviction import trim
+from zkv.documents.store.caches.eviction import trim
 from zkv.documents.store.catalogue.name_rules import is_temporary
 from zkv.documents.store.catalogue.reads import read_collection, read_row, read_rows
 from zkv.documents.store.catalogue.templates import Template, read_template, template_key

@@ -9,17 +9,17 @@ from zkv.documents.collation import Collation
 from zkv.documents.environment import Environment
 from zkv.documents.errors import WriteConflict
 from zkv.documents.spilling.temporary_files import Disk
+from zkv.documents.store.caches.eviction import trim
+from zkv.documents.store.caches.known_declarations import KnownDeclarations, WantedGuard
+from zkv.documents.store.caches.plan_cache import RecentPlans
+from zkv.documents.store.caches.recent_documents import LargeReads, RecentConflicts, RecentDocuments, RecentEntries
+from zkv.documents.store.caches.recent_duplicates import RecentDuplicates
+from zkv.documents.store.caches.sample_segments import RecentSegments
+from zkv.documents.store.caches.snapshot_permits import SnapshotPermits
 from zkv.documents.store.catalogue.catalogue import Catalogue
-from zkv.documents.store.catalogue.eviction import trim
-from zkv.documents.store.catalogue.forms import Form, WantedGuard
+from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.index_usage import Reads
-from zkv.documents.store.catalogue.known_declarations import KnownDeclarations
 from zkv.documents.store.catalogue.placements import KnownPlacements
-from zkv.documents.store.catalogue.plan_cache import RecentPlans
-from zkv.documents.store.catalogue.recent_documents import LargeReads, RecentConflicts, RecentDocuments, RecentEntries
-from zkv.documents.store.catalogue.recent_duplicates import RecentDuplicates
-from zkv.documents.store.catalogue.sample_segments import RecentSegments
-from zkv.documents.store.catalogue.snapshot_permits import SnapshotPermits
 from zkv.documents.store.catalogue.tenancy import joined_namespace
 from zkv.documents.store.catalogue.time_of_day import EnvironmentTime, TimeOfDay
 from zkv.documents.store.catalogue.validators import WriteCheck

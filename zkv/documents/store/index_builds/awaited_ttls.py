@@ -5,8 +5,8 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from zkv.documents.errors import DocumentError
+from zkv.documents.store.caches.known_declarations import Status
 from zkv.documents.store.catalogue.due_records import is_ttl
-from zkv.documents.store.catalogue.known_declarations import Status
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds.declarations import Declarations, Specs
 from zkv.documents.store.layout.collection import Collection, Index

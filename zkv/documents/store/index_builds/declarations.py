@@ -19,9 +19,9 @@ from zkv.documents.errors import Code, DocumentError, WriteConflict
 from zkv.documents.meter import each
 from zkv.documents.query.used_paths import filter_paths
 from zkv.documents.scalars.types import shown
+from zkv.documents.store.caches.known_declarations import Declared, FailedBuild, KnownDeclarations, Status
 from zkv.documents.store.catalogue.catalogue import check, read_rows, rows_with_prefix
 from zkv.documents.store.catalogue.forms import Cause, Form, first_marks
-from zkv.documents.store.catalogue.known_declarations import Declared, FailedBuild, KnownDeclarations, Status
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.templates import BLANK, Template
 from zkv.documents.store.index_builds.build_leases import LongBuild, within_call

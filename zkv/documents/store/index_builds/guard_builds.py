@@ -10,8 +10,9 @@ from typing import Final
 
 from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import DocumentError
+from zkv.documents.store.caches.known_declarations import WantedGuard
 from zkv.documents.store.catalogue.catalogue import check, rows_with_prefix
-from zkv.documents.store.catalogue.forms import Form, WantedGuard
+from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import add_to_empty, await_build, begin_build, remove
 from zkv.documents.store.index_builds.declarations import has_documents

@@ -9,8 +9,8 @@ from typing import Final
 
 from zkv.core.formats import apps
 from zkv.core.formats.documents import RIGHTS_PROBE
+from zkv.documents.store.caches.eviction import trim
 from zkv.documents.store.catalogue.catalogue import read_rows, rows_with_prefix
-from zkv.documents.store.catalogue.eviction import trim
 from zkv.documents.store.catalogue.garbage import collect_garbage
 from zkv.documents.store.catalogue.rotation import Rotation
 from zkv.documents.store.catalogue.state import StoreState

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from zkv.documents.store.catalogue.recent_documents import RecentEntries
+from zkv.documents.store.caches.recent_documents import RecentEntries
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.parallel import RunAll

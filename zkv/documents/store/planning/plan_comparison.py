@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
-from zkv.documents.store.catalogue.plan_cache import Winner
+from zkv.documents.store.caches.plan_cache import Winner
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection

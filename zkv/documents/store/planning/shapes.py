@@ -14,7 +14,7 @@ from bson import Binary, Int64, ObjectId
 
 from zkv.documents.query import intervals, is_plain
 from zkv.documents.query.normal_form import conjuncts
-from zkv.documents.store.catalogue.plan_cache import RecentPlans
+from zkv.documents.store.caches.plan_cache import RecentPlans
 from zkv.documents.store.layout.collection import GUARD_FIELDS, NOT_NULL, Collection, Index
 from zkv.documents.store.planning.candidate_plans import make_plans
 from zkv.documents.store.planning.index_ranges import COMPARISONS, WHOLE_LENGTH_MAX, key_ranges_for, point_range

@@ -10,8 +10,9 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query.sort import TIES
 from zkv.documents.query.used_paths import Paths, sort_paths
+from zkv.documents.store.caches.known_declarations import WantedGuard
 from zkv.documents.store.catalogue.expiry import Expiry
-from zkv.documents.store.catalogue.forms import Cause, Deviation, Form, WantedGuard, encoded_other_ids, required_id
+from zkv.documents.store.catalogue.forms import Cause, Deviation, Form, encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, decode

@@ -18,9 +18,9 @@ from zkv.documents.query.normal_form import REWRITTEN, normal_form
 from zkv.documents.query.projection import Project, plain_projection
 from zkv.documents.query.used_paths import Paths, filter_paths, sort_paths, united
 from zkv.documents.slow_queries import READ_MIN
+from zkv.documents.store.caches.known_declarations import with_way_out
 from zkv.documents.store.catalogue.expiry import Expiry, can_expire
 from zkv.documents.store.catalogue.index_library_versions import require_readable
-from zkv.documents.store.catalogue.known_declarations import with_way_out
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document

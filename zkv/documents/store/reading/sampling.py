@@ -16,7 +16,7 @@ from zkv.core.client.scan import ScanPage, ScanRow
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.meter import tick
-from zkv.documents.store.catalogue.sample_segments import Segments
+from zkv.documents.store.caches.sample_segments import Segments
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document

@@ -13,7 +13,7 @@ from zkv.core.client.scan import ScanPage, ScanRow
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.meter import each, tick
-from zkv.documents.store.catalogue.recent_documents import RecentEntries
+from zkv.documents.store.caches.recent_documents import RecentEntries
 from zkv.documents.store.indexes.entries import KEPT_BYTES
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.buckets import BUCKETS

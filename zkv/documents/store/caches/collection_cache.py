@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from zkv.documents.store.catalogue.eviction import trim
+from zkv.documents.store.caches.eviction import trim
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
 

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from zkv.core.client.scan import ScanWindow
 from zkv.core.client.transactions.hot_rows import HotRows
 from zkv.core.shard.key_layout import Row
-from zkv.documents.store.catalogue.eviction import oldest, trim
+from zkv.documents.store.caches.eviction import oldest, trim
 from zkv.documents.store.layout import limits
 
 

@@ -5,7 +5,6 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.catalogue.forms import WantedGuard
 from zkv.documents.store.layout.collection import Collection, Index
 
 
@@ -32,6 +31,13 @@ class Declared(NamedTuple):
     def expires(self) -> bool:
         """Whether it is a TTL index, whose build begins the deletion of documents."""
         return self.definition.options.get("expireAfterSeconds") is not None
+
+
+class WantedGuard(NamedTuple):
+    """A guard index that is not built. `path` is that of its deviation, if a query has lacked it."""
+
+    guard: Index
+    path: str | None = None
 
 
 class FailedBuild(NamedTuple):

@@ -4,7 +4,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from typing import Final
 
-from zkv.documents.store.catalogue.eviction import oldest
+from zkv.documents.store.caches.eviction import oldest
 from zkv.documents.store.layout import limits
 
 _KEY_BYTES: Final = 50  # in memory, beside its own bytes

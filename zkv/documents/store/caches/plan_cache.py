@@ -6,7 +6,7 @@ A cached winner is a hint. The next query of that shape begins with it, and swit
 from collections.abc import Hashable
 from typing import Any, NamedTuple
 
-from zkv.documents.store.catalogue.eviction import trim
+from zkv.documents.store.caches.eviction import trim
 from zkv.documents.store.layout import limits
 
 

@@ -12,7 +12,7 @@ import zkv
 from tests.client.models.memory_database import database
 from tests.documents.store.shop import Shop
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.reading.page_tokens import PageTokens
+from zkv.documents.store.queries.page_tokens import PageTokens
 from zkv.documents.store.reading.query import Query
 
 ANY_CASE = {"locale": "en", "strength": 2}

@@ -324,7 +324,7 @@ FAULTS = (
         "a document of a dropped collection is found, or one of its successor is not",
         (
             Edit(
-                _STORE + "reading/id_cursor.py",
+                _STORE + "queries/id_cursor.py",
                 "if is_current(self._collection, self.bucket, rows[self.index_key]) else None",
                 "",
             ),

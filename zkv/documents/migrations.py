@@ -16,12 +16,12 @@ from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.validators import require_valid
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.duplicates import DuplicateFinder
+from zkv.documents.store.indexes.second_nulls import without_optional_nulls
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, Namespace
 from zkv.documents.store.layout.document_size import require_size
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.query_execution import Matches, Query
-from zkv.documents.store.writing.second_nulls import without_optional_nulls
 from zkv.documents.store.writing.update_delete_many import modify_all
 
 PAGE_DOCUMENTS = 200  # they share a commit, which another write to any of them delays

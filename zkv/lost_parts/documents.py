@@ -29,6 +29,7 @@ from zkv.documents.store.changes.copies import copy_rows
 from zkv.documents.store.changes.descriptions import DELETE, describe
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.indexes.entries import entries_of
+from zkv.documents.store.indexes.unique_keys import owner_of, put_entry
 from zkv.documents.store.layout import keys as k
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import decode
@@ -38,7 +39,6 @@ from zkv.documents.store.layout.piece_headers import as_bytes, is_header
 from zkv.documents.store.layout.placement import put_locator
 from zkv.documents.store.layout.stored_documents import document_key
 from zkv.documents.store.writing.row_operations import stored_entries
-from zkv.documents.store.writing.unique_keys import owner_of, put_entry
 from zkv.documents.values.keys import decoded_key
 from zkv.errors import NoSuchTenant, NotPossible
 from zkv.lost_parts.capped import repair_order

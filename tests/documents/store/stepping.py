@@ -10,6 +10,7 @@ import pytest
 from tests.documents.store.shop import Shop
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.indexes.entries import entries_of
+from zkv.documents.store.indexes.unique_keys import entry_key
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.id_field import encoded_id
@@ -26,8 +27,7 @@ from zkv.documents.store.layout.keys import (
     name_key,
 )
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.cursors import Cursor
-from zkv.documents.store.writing.unique_keys import entry_key
+from zkv.documents.store.queries.cursors import Cursor
 from zkv.errors import ZkvError
 
 SIZES = ("PAGE_ROWS", "FIRST_PAGE_ROWS", "BUILD_PAGE_ROWS", "MODIFY_PAGE_ROWS", "GARBAGE_PAGE_ROWS", "DROP_REQUESTS")

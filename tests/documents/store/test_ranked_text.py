@@ -14,7 +14,7 @@ from tests.documents.store.shop import USERS, Shop, ids_of, shop_with
 from tests.documents.store.stepping import Running, all_of
 from zkv.documents.query import compile_filter
 from zkv.documents.store.layout import limits
-from zkv.documents.store.reading.paging import read_page
+from zkv.documents.store.queries.paging import read_page
 from zkv.documents.store.reading.query import Query
 from zkv.documents.store.sources import clause_entries, ranked_source
 from zkv.documents.text.fields import TextFields

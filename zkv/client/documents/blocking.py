@@ -54,7 +54,7 @@ from zkv.documents.store.joined_documents import join
 from zkv.documents.store.layout.bson_codec import Document as Document
 from zkv.documents.store.layout.bson_codec import decode
 from zkv.documents.store.layout.collection import Namespace
-from zkv.documents.store.reading.id_cursor import IdRead
+from zkv.documents.store.queries.id_cursor import IdRead
 from zkv.documents.store.reading.paging import Page
 from zkv.errors import AccessDeniedError, InvalidRequest, ZkvError
 from zkv.net import machine

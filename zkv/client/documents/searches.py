@@ -20,7 +20,7 @@ from zkv.documents.methods import (
 )
 from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
 from zkv.documents.store.layout.bson_codec import Document
-from zkv.documents.store.reading.cursors import Cursor
+from zkv.documents.store.queries.cursors import Cursor
 from zkv.documents.store.reading.paging import Page
 from zkv.documents.text.search import BY_SCORE, search_filter
 

@@ -44,8 +44,8 @@ from zkv.documents.store.index_builds.guard_builds import postpone_usual
 from zkv.documents.store.joined_documents import join
 from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import Collection, Namespace
-from zkv.documents.store.reading.cursors import Cursor
-from zkv.documents.store.reading.id_cursor import IdRead
+from zkv.documents.store.queries.cursors import Cursor
+from zkv.documents.store.queries.id_cursor import IdRead
 from zkv.documents.store.reading.paging import Page
 from zkv.documents.store.reading.unchecked_requests import without_checks
 from zkv.errors import InvalidRequest, ZkvError

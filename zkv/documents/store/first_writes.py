@@ -22,9 +22,9 @@ from zkv.documents.store.index_builds.guard_builds import add_usual_to_empty
 from zkv.documents.store.layout.collection import GUARD_FIELDS, Collection, Namespace, index_row_keys
 from zkv.documents.store.layout.keys import name_key
 from zkv.documents.store.layout.requests import Outcome, Steps
+from zkv.documents.store.overlay import Rows
 from zkv.documents.store.reading.intercepted_requests import with_answers, with_requests
 from zkv.documents.store.transactions.assumptions import Assuming
-from zkv.documents.store.transactions.overlay import Rows
 from zkv.errors import ZkvError
 
 DOCUMENTS_MAX: Final = 100  # of a first write; a larger one follows the creation, in commits without locks

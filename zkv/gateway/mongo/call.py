@@ -32,7 +32,7 @@ from zkv.documents.store.layout.exact_bson import with_bytes
 from zkv.documents.store.layout.parallel import at_once
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import RetryId
-from zkv.documents.store.reading.cursors import Cursor
+from zkv.documents.store.queries.cursors import Cursor
 from zkv.documents.store.transactions.transaction import DocumentTransaction
 from zkv.errors import AccessDeniedError
 from zkv.gateway.access.access import Access

@@ -16,7 +16,7 @@ from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.parallel import at_once
 from zkv.documents.store.operations.aggregates import NO_COLLECTION
-from zkv.documents.store.reading.cursors import Cursor, ResultCursor
+from zkv.documents.store.queries.cursors import Cursor, ResultCursor
 from zkv.errors import ZkvError
 from zkv.gateway.mongo import sharding_reports
 from zkv.gateway.mongo.call import Call, Gateway, Reply

@@ -56,7 +56,7 @@ from zkv.documents.store.layout.keys import (
 )
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.foreign_collections import Foreign
-from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
+from zkv.documents.store.queries.cursors import BATCH_BYTES_MAX
 from zkv.errors import AccessDeniedError, HistoryGone
 
 _INVALIDATE: Final = "invalidate"

@@ -24,6 +24,7 @@ from zkv.documents.store.catalogue.catalogue import check, incomplete, index_row
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.index_builds.build_leases import BuildLease
 from zkv.documents.store.indexes.entries import entries_of, scalar_entry, sorted_entries
+from zkv.documents.store.indexes.unique_keys import duplicate, put_entry
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Index
@@ -36,7 +37,6 @@ from zkv.documents.store.layout.stored_documents import Stored, document_key
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection, OpenCollection
 from zkv.documents.store.sources.large_documents import complete_some, read_documents
 from zkv.documents.store.sources.sources import BucketSource, KeyRange, read_stored
-from zkv.documents.store.writing.unique_keys import duplicate, put_entry
 from zkv.errors import Conflict
 
 _CHECK_BYTES: Final = 100  # of the condition on a document, beside its encoded `_id`

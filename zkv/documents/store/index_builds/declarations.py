@@ -43,6 +43,7 @@ from zkv.documents.store.indexes.declared import (
     reading_fingerprints,
     validator_fingerprints,
 )
+from zkv.documents.store.indexes.second_nulls import null_paths
 from zkv.documents.store.indexes.specs import is_related, new_indexes, numbered
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import Document, encode
@@ -51,7 +52,6 @@ from zkv.documents.store.layout.keys import DECLARED
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
-from zkv.documents.store.writing.second_nulls import null_paths
 
 Specs = Sequence[Mapping[str, Any]]
 Escapes = Callable[[Index, Document], bool]  # whether a model reads other values than the index has for the document

@@ -35,12 +35,12 @@ from zkv.documents.store.indexes.declared import (
     required_paths,
     validator_fingerprints,
 )
+from zkv.documents.store.indexes.second_nulls import without_optional_nulls
 from zkv.documents.store.indexes.specs import is_related, numbered
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
 from zkv.documents.store.layout.keys import DECLARED
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.writing.second_nulls import without_optional_nulls
 
 _MIGRATED: Final = b"migrated"  # the value of a record after a migration has found its index in the code
 

@@ -13,6 +13,7 @@ from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.validators import require_valid
 from zkv.documents.store.index_builds.entry_comparison import Differences, Entry
 from zkv.documents.store.indexes.entries import entries_of
+from zkv.documents.store.indexes.unique_keys import put_entry
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Index, Namespace
@@ -35,7 +36,6 @@ from zkv.documents.store.layout.placement import LOST_KEY, bucket_of_document, p
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import document_key
 from zkv.documents.store.reading.snapshot_rows import SnapshotRows
-from zkv.documents.store.writing.unique_keys import put_entry
 from zkv.errors import SnapshotGone
 from zkv.limits import SCAN_PAGE_ROWS_MAX
 

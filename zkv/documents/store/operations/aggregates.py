@@ -27,9 +27,9 @@ from zkv.documents.store.operations.out_and_merge import merge, replace_collecti
 from zkv.documents.store.operations.statistics_stages import scaled, stage_scale
 from zkv.documents.store.planning.distinct_plans import array_guards, jumps_far
 from zkv.documents.store.planning.min_max import Hint
-from zkv.documents.store.reading.cursors import Cursor, ResultCursor
-from zkv.documents.store.reading.form_matches import matches_of
-from zkv.documents.store.reading.pipeline_cursor import PipelineCursor, PipelineRun, all_results
+from zkv.documents.store.queries.cursors import Cursor, ResultCursor
+from zkv.documents.store.queries.form_matches import matches_of
+from zkv.documents.store.queries.pipeline_cursor import PipelineCursor, PipelineRun, all_results
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.bare_ids import ID_PROJECTION
 from zkv.errors import NoSuchTable

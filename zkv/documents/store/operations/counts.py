@@ -17,9 +17,9 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.index_statistics import index_sizes
 from zkv.documents.store.planning.hints import is_id_hint
 from zkv.documents.store.planning.plan import Plan
+from zkv.documents.store.queries.form_matches import matches_of
 from zkv.documents.store.reading.entry_tallies import can_count, count_entries
 from zkv.documents.store.reading.expired_entries import expired_ids, leave_out_expired
-from zkv.documents.store.reading.form_matches import matches_of
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.reading.read_consistency import at_one_moment
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection, OpenCollection, read_checked

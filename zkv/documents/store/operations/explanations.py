@@ -16,8 +16,8 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.counts import count, is_total
 from zkv.documents.store.planning.min_max import hint_of
 from zkv.documents.store.planning.plan import Plan
-from zkv.documents.store.reading.form_matches import matches_of
-from zkv.documents.store.reading.pipeline_cursor import PipelineRun
+from zkv.documents.store.queries.form_matches import matches_of
+from zkv.documents.store.queries.pipeline_cursor import PipelineRun
 from zkv.documents.store.reading.plan_stages import count_stages, stages
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.bare_ids import ID_PROJECTION

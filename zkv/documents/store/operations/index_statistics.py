@@ -8,6 +8,7 @@ from zkv.documents.store.catalogue.index_usage import IndexKey
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.indexes.entries import entries_of
 from zkv.documents.store.indexes.mongodb_form import all_for_mongodb
+from zkv.documents.store.indexes.unique_keys import put_entry
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import ID_INDEX, Collection, Namespace
@@ -15,7 +16,6 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import document_key
 from zkv.documents.store.operations.collection_commands import list_indexes
 from zkv.documents.store.reading.query_execution import Matches, Query
-from zkv.documents.store.writing.unique_keys import put_entry
 
 
 def index_sizes(state: StoreState, collection: Collection, documents: int) -> Steps[dict[str, int]]:

@@ -9,7 +9,7 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, Cursor
+from zkv.documents.store.queries.cursors import BATCH_BYTES_MAX, Cursor
 
 Run = Callable[[StoreState], Steps[Cursor]]
 

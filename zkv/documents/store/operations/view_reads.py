@@ -24,7 +24,7 @@ from zkv.documents.store.operations.aggregates import aggregate, require_one_dat
 from zkv.documents.store.operations.explanations import Verbosity
 from zkv.documents.store.operations.pipeline_collation import in_collation
 from zkv.documents.store.planning.min_max import Bounds, Hint
-from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, Cursor
+from zkv.documents.store.queries.cursors import BATCH_BYTES_MAX, Cursor
 from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.views.in_form import stages_in_form
 from zkv.documents.store.views.resolution import query_stages, resolve

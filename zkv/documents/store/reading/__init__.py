@@ -1,6 +1,5 @@
-"""Runs a query, and returns its results in batches.
+"""Runs a query on the documents as they are stored.
 
 Begin with `query_execution`, which chooses a plan and then filters, sorts and limits what the plan's source reads.
-`cursors` and `pipeline_cursor` form the batches of a reply. `read_consistency` makes the requests of one read show the
-same moment, if necessary on a snapshot (`snapshot_rows`). `id_cursor` is the shortcut for a query by `_id`.
+`read_consistency` makes the requests of one read show the same moment, if necessary on a snapshot (`snapshot_rows`).
 """

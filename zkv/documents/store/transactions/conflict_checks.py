@@ -25,8 +25,8 @@ from zkv.documents.store.layout.keys import (
 )
 from zkv.documents.store.layout.parallel import RunAll, one_by_one
 from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.overlay import ROW_OVERHEAD_BYTES, require_size
 from zkv.documents.store.reading.transaction_scans import Search, is_unchanged, scan_again
-from zkv.documents.store.transactions.overlay import ROW_OVERHEAD_BYTES, require_size
 from zkv.errors import Conflict, NoSuchTable
 
 Versions = dict[bytes, int]  # by key; 0: there is no row

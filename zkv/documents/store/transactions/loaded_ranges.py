@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds
 from zkv.core.shard.key_layout import Row
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.documents.store.transactions.overlay import Overlay, Rows
+from zkv.documents.store.overlay import Overlay, Rows
 
 
 class LoadedRange:

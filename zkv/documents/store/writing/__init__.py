@@ -6,5 +6,5 @@ All take the same three steps: `update_and_upsert_effects` decides what becomes 
 that into conditional operations on rows, and `commits` sends these as one atomic write and repeats the attempt after a
 conflict.
 
-`unique_keys` enforces unique indexes, and `reservation_after_conflicts` lets competing writes take turns.
+`reservation_after_conflicts` lets competing writes take turns.
 """

@@ -14,20 +14,20 @@ from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.catalogue.expiry import Expiry, can_expire, read_expiry
 from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.indexes.unique_keys import duplicate
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Index
 from zkv.documents.store.layout.placement import named_bucket
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.plan import Plan
-from zkv.documents.store.reading.form_matches import FormMatches, matches_of
+from zkv.documents.store.queries.form_matches import FormMatches, matches_of
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.store.writing.batch_rows import BATCH_ROWS, BatchRows, Condition, EntryRange, Lookup, Unread
 from zkv.documents.store.writing.commit_room import CommitRoom
 from zkv.documents.store.writing.pending_documents import Result, filter_beside_id, is_match
 from zkv.documents.store.writing.pending_writes import PendingWrite
 from zkv.documents.store.writing.row_operations import Change, change_of
-from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.documents.values import is_exact
 
 

@@ -10,6 +10,7 @@ from zkv.core.client.scan import ScanPage
 from zkv.core.shard.atomic_batch import CheckRange, CheckVersion
 from zkv.core.shard.commands import Delete
 from zkv.documents.meter import each
+from zkv.documents.store.indexes.unique_keys import owner_of
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.parallel import RunAll
@@ -20,7 +21,6 @@ from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.sources import ReadSize, read_by_ids
 from zkv.documents.store.writing.pending_documents import stored_after
 from zkv.documents.store.writing.row_operations import Change
-from zkv.documents.store.writing.unique_keys import owner_of
 
 Condition = CheckVersion | CheckRange
 BATCH_ROWS: Final = 900  # a batch reads about so many ranges, entries and documents at most

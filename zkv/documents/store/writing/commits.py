@@ -26,6 +26,8 @@ from zkv.documents.store.catalogue.expiry import can_expire
 from zkv.documents.store.catalogue.forms import first_marks
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.changes.transaction_steps import commit_number
+from zkv.documents.store.indexes.second_nulls import SecondNull
+from zkv.documents.store.indexes.unique_keys import duplicate
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
 from zkv.documents.store.layout.keys import DOCUMENT, INDEXES, SESSION, SLASH, holds_id, key_group_of, kind_of
@@ -59,10 +61,8 @@ from zkv.documents.store.writing.row_operations import (
     record,
     shared_entries,
 )
-from zkv.documents.store.writing.second_nulls import SecondNull
 from zkv.documents.store.writing.text_conditions import text_conditions
 from zkv.documents.store.writing.text_marks import text_left, with_readers, with_written_text
-from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.errors import NoSuchTable, OutOfDiskSpace, QuotaExceeded, TooLarge, Unavailable, ZkvError
 
 _FEW: Final = 16  # operations; a transaction buffers so many without checking the limits of one log entry

@@ -23,6 +23,8 @@ from zkv.documents.store.catalogue.forms import first_marks
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.validators import WriteCheck
 from zkv.documents.store.catalogue.view import IsView
+from zkv.documents.store.indexes.second_nulls import check_nulls
+from zkv.documents.store.indexes.unique_keys import duplicate
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import decode, encode, encode_exactly
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -43,9 +45,7 @@ from zkv.documents.store.writing.commits import (
 )
 from zkv.documents.store.writing.retries_after_drop import require_first_attempt
 from zkv.documents.store.writing.row_operations import Change, change_of
-from zkv.documents.store.writing.second_nulls import check_nulls
 from zkv.documents.store.writing.shared_commits import Sharing, commit_shared
-from zkv.documents.store.writing.unique_keys import duplicate
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
 
 Errors = dict[int, DocumentError]  # by the place of the document

@@ -12,13 +12,14 @@ from zkv.documents.query import EVERYTHING, Filter, is_plain
 from zkv.documents.store.catalogue.expiry import Expiry, can_expire, known_expiry, read_expiry, see_the_same
 from zkv.documents.store.catalogue.forms import encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.indexes.unique_keys import duplicate
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.placement import named_bucket
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer
 from zkv.documents.store.layout.stored_documents import Stored, document_key
-from zkv.documents.store.reading.form_matches import matches_of
-from zkv.documents.store.reading.id_cursor import reads_other_ids_at_once
+from zkv.documents.store.queries.form_matches import matches_of
+from zkv.documents.store.queries.id_cursor import reads_other_ids_at_once
 from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import read_documents
@@ -26,7 +27,6 @@ from zkv.documents.store.sources.text_searches import with_text_id
 from zkv.documents.store.writing.pending_writes import PendingWrite
 from zkv.documents.store.writing.query_shapes import widest
 from zkv.documents.store.writing.row_operations import Change, change_of
-from zkv.documents.store.writing.unique_keys import duplicate
 
 Result = tuple[Answer, Change | None]
 

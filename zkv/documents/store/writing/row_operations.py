@@ -20,6 +20,7 @@ from zkv.documents.store.changes.former_kinds import recorded_tag, with_former_k
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.changes.pre_images import with_image
 from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, sorted_entries
+from zkv.documents.store.indexes.unique_keys import entry_key, put_entry, require_exact_rule
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Index
@@ -34,7 +35,6 @@ from zkv.documents.store.layout.placement import (
     require_valid_key,
 )
 from zkv.documents.store.layout.stored_documents import NewDocument, Stored, document_key
-from zkv.documents.store.writing.unique_keys import entry_key, put_entry, require_exact_rule
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
 from zkv.limits import VALUE_BYTES_MAX
 

@@ -13,12 +13,12 @@ from zkv.core.shard.atomic_batch import AtomicOperation, CheckRange
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.indexes.unique_keys import duplicate
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.sources.text_searches import run_searches
 from zkv.documents.store.writing.row_operations import Change
 from zkv.documents.store.writing.text_marks import text_left
-from zkv.documents.store.writing.unique_keys import duplicate
 
 
 class AssumeEmpty(Request[bool]):

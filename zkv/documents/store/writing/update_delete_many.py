@@ -11,18 +11,18 @@ from zkv.documents.errors import FAILURES, DocumentError, after_writes
 from zkv.documents.meter import tick
 from zkv.documents.store.catalogue.expiry import can_expire, read_expiry
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.indexes.second_nulls import check_nulls
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.reading.form_matches import matches_of
+from zkv.documents.store.queries.form_matches import matches_of
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import read_documents
 from zkv.documents.store.writing.commit_room import CommitRoom
 from zkv.documents.store.writing.commits import Interfered, Refused, commit_changes, confirm, until_done
 from zkv.documents.store.writing.row_operations import Change, change_of
-from zkv.documents.store.writing.second_nulls import check_nulls
 from zkv.documents.store.writing.update_and_upsert_effects import Effect, Updating, updated
 from zkv.errors import TooLarge
 

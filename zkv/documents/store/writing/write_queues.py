@@ -26,6 +26,7 @@ from zkv.documents.errors import FAILURES, LIMITS_OF_PYTHON, Changed, DocumentEr
 from zkv.documents.meter import CURRENT, NotBrief, can_pause, tick
 from zkv.documents.store.catalogue.catalogue import check
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.indexes.second_nulls import check_nulls
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import INDEXES, holds_id
@@ -49,7 +50,6 @@ from zkv.documents.store.writing.pending_documents import DocumentsById, FirstMa
 from zkv.documents.store.writing.pending_writes import NEEDS_QUERY, PendingWrite
 from zkv.documents.store.writing.reservation_after_conflicts import Contention
 from zkv.documents.store.writing.row_operations import Change, NewMultikey
-from zkv.documents.store.writing.second_nulls import check_nulls
 from zkv.documents.store.writing.shared_commits import Sharing, commit_shared
 from zkv.documents.store.writing.update_and_upsert_effects import Effect
 from zkv.errors import Conflict, NoSuchTable, OutOfDiskSpace, QuotaExceeded, Timeout, TooLarge, Unavailable, ZkvError

@@ -11,9 +11,9 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import RetryId
 from zkv.documents.store.planning.min_max import hint_of
-from zkv.documents.store.reading.cursors import Cursor
+from zkv.documents.store.queries.cursors import Cursor
+from zkv.documents.store.queries.tailable_cursors import TailCursor
 from zkv.documents.store.reading.query_execution import Query
-from zkv.documents.store.reading.tailable_cursors import TailCursor
 from zkv.errors import NoSuchTable
 from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Reply

@@ -18,8 +18,8 @@ from zkv.documents.store.layout.keys import INDEXES
 from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored, document_key
-from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, FindCursor, Projection
-from zkv.documents.store.reading.form_matches import matches_of
+from zkv.documents.store.queries.cursors import BATCH_BYTES_MAX, FindCursor, Projection
+from zkv.documents.store.queries.form_matches import matches_of
 from zkv.documents.store.reading.intercepted_requests import with_answers
 from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection, read_checked

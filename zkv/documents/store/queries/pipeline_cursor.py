@@ -18,7 +18,7 @@ from zkv.documents.store.layout.exact_bson import exact_document
 from zkv.documents.store.layout.page_decoding import exact_fields, exact_page
 from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.requests import Steps
-from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX
+from zkv.documents.store.queries.cursors import BATCH_BYTES_MAX
 from zkv.documents.store.reading.intercepted_requests import with_requests
 from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.store.reading.sorting import failed_before

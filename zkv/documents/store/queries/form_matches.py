@@ -29,7 +29,7 @@ from zkv.documents.store.planning.other_forms import (
     with_defaults_in_order,
 )
 from zkv.documents.store.planning.plan import Plan
-from zkv.documents.store.reading.added_requests import with_guards
+from zkv.documents.store.queries.added_requests import with_guards
 from zkv.documents.store.reading.query import Query
 from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.store.reading.read_consistency import Guarded

@@ -1,8 +1,8 @@
 """Enforces unique indexes by the keys of their entries, and builds the error E11000 for a duplicate.
 
 The key of an entry in a unique index has no `_id`, so two documents with the same values need the same row. Such an
-entry is put on condition that its key is absent, as `row_operations` puts a new document. If that condition fails,
-`duplicate` builds the error.
+entry is put on condition that its key is absent, as `writing.row_operations` puts a new document. If that condition
+fails, `duplicate` builds the error.
 """
 
 import sys

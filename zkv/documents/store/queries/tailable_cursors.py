@@ -19,7 +19,7 @@ from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.natural_order import NATURAL
-from zkv.documents.store.reading.cursors import BATCH_BYTES_MAX, Cursor, ResultCursor
+from zkv.documents.store.queries.cursors import BATCH_BYTES_MAX, Cursor, ResultCursor
 from zkv.documents.store.reading.query_execution import Matches, Query
 from zkv.documents.store.sources.capped_source import position_lost, read_in_order
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection, read_checked, read_on

@@ -1,0 +1,103 @@
+"""Reads one page of a query, with a token for the next.
+
+The order of pages is the query's sort, followed by TIES, so no two documents are equal in it. A page has the first
+matches whose place in that order is after the token's position. The filter stays as the caller has given it.
+"""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from zkv.documents.errors import Code, DocumentError
+from zkv.documents.geo.near import with_near
+from zkv.documents.meter import each
+from zkv.documents.query.sort import TIES
+from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import encode
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.planning.page_starts import Position
+from zkv.documents.store.queries.form_matches import FormMatches
+from zkv.documents.store.queries.page_tokens import PageEnd, PageTokens
+from zkv.documents.store.reading.paging import Page
+from zkv.documents.store.reading.query import Query
+from zkv.documents.store.reading.query_execution import Matches
+from zkv.documents.text.scores import by_score_field
+
+
+class _Following(Matches):
+    """The matches after `Query.after`. A plan begins at the last document of the previous page, or earlier."""
+
+    _behind = 0  # matches that were read, but are not after the position
+
+    def position_of(self, stored: Stored) -> Position:
+        """Return the position of a match, for the `Query.after` of the next page."""
+        return self._query.position_of(stored.document)
+
+    def _filtered_page(self, wanted: int) -> Steps[Sequence[Stored]]:
+        if self._query.after is None:
+            return (yield from super()._filtered_page(wanted))
+        found = yield from super()._filtered_page(min(wanted + 1 + self._behind, limits.PAGE_ROWS))
+        last = self._query.key_at(self._query.after)
+        following = [found[place] for place, key in enumerate(self._sort_keys(found)) if last < key]
+        self._behind += len(found) - len(following)
+        return following
+
+
+class _FormFollowing(_Following, FormMatches):
+    """`_Following` in a caller's form."""
+
+
+def read_page(
+    state: StoreState, namespace: Namespace, query: Query, projection: Mapping[str, Any], size: int, after: str | None
+) -> Steps[Page[bytes]]:
+    """Return up to `size` matches as BSON, from the token `after` on. Raises DocumentError."""
+    _require_fixed_order(query)
+    Matches(state, namespace, query)  # it refuses an invalid filter or sort, so that the token is not blamed
+    tokens = PageTokens(namespace, query)
+    ties, position = ((yield from _ties(state, namespace, query)), None) if after is None else tokens.read(after)
+    query = query._replace(sort={**query.sort, TIES: ties}, limit=size + 1, after=position)
+    form = state.form
+    matches = _Following(state, namespace, query) if form is None else _FormFollowing(state, namespace, query, form)
+    project = matches.compile_projection(projection) if projection else None
+
+    def read_all() -> Steps[list[Stored]]:
+        found: list[Stored] = []
+        while not matches.is_finished:
+            found += yield from matches.next_page()
+        return found
+
+    found = yield from matches.at_one_moment(read_all)
+    token = tokens.write(PageEnd(ties, matches.position_of(found[size - 1]))) if len(found) > size else None
+    return Page([one.row.value if project is None else encode(project(one.exact)) for one in each(found[:size])], token)
+
+
+def _require_fixed_order(query: Query) -> None:
+    """Raise DocumentError unless the fields of a document decide its place in the order."""
+    if query.skip or query.limit:
+        what = "a page takes no skip or limit, because its size and its token replace them; leave them out"
+        raise DocumentError(what, Code.InvalidOptions)
+    if "$natural" in query.sort or any(isinstance(one, Mapping) for one in by_score_field(query.sort).values()):
+        order = "$natural or $meta"
+    elif not query.sort and with_near(query.filter)[1] is not None:
+        order = "the distance of $near"
+    else:
+        return
+    what = f"a page cannot be sorted by {order}, because no field has a document's place in that order"
+    raise DocumentError(f"{what}; sort by fields, or use skip and limit", Code.InvalidOptions)
+
+
+def _ties(state: StoreState, namespace: Namespace, query: Query) -> Steps[int]:
+    """Choose the direction of TIES: that of the last field of the sort, unless an index serves only the other one."""
+    usual = -1 if list(query.sort.values())[-1:] == [-1] else 1
+    collection = yield from state.catalogue.find(namespace)
+    if collection is None:
+        return usual
+    for ties in (usual, -usual):
+        matches = Matches(state, namespace, query._replace(sort={**query.sort, TIES: ties}, limit=1))
+        with suppress(DocumentError):  # the cached collection can lack an index that the query needs
+            if any(plan.is_sorted for plan in matches.plans_for(collection)):
+                return ties
+    return usual

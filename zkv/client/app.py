@@ -402,5 +402,6 @@ class App:
 
         store = self._connection.started().documents(self._name)._scope.store()
         declared = self._declared.for_run(old_release_stopped=old_release_stopped)
-        steps = migrate(store, declared, self._tasks, progress, check=check, prune=prune, tenant=tenant)
+        tasks = self._tasks
+        steps = migrate(tasks.client.ask, store, declared, tasks, progress, check=check, prune=prune, tenant=tenant)
         return run(self._connection.ask, steps)

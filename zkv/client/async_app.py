@@ -305,5 +305,6 @@ class AsyncApp:
 
         store = (await self._connection.started()).documents(self._name)._scope.store()
         declared = self._declared.for_run(old_release_stopped=old_release_stopped)
-        steps = migrate(store, declared, self._tasks, progress, check=check, prune=prune, tenant=tenant)
+        tasks = self._tasks
+        steps = migrate(tasks.client.ask, store, declared, tasks, progress, check=check, prune=prune, tenant=tenant)
         return require_complete(await run(self._connection.ask, steps))

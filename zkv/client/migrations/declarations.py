@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from zkv.client.tasks.definitions import is_defined_again
+from zkv.client.redefinitions import is_defined_again
 from zkv.client.tenants.context import is_per_tenant
 from zkv.core.apps.memoize.groupings import Grouping, Groupings
 from zkv.errors import InvalidRequest

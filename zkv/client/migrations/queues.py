@@ -2,20 +2,45 @@
 
 from collections import defaultdict
 from collections.abc import Mapping
+from typing import Protocol
 
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, add_tenant, count_in
-from zkv.client.tasks.definitions import AppTasks
-from zkv.client.tasks.signature import WouldDrop
+from zkv.client.tasks.signature import TaskSignature, WouldDrop
 from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.apps.tasks.inventory import drop_schedule, stored_queues, stored_schedules, task_names, visit_jobs
 from zkv.core.apps.tasks.of_tenants.whole_queue import parts_of
+from zkv.core.apps.tasks.options import TaskOptions
 from zkv.core.client.steps import Steps
 from zkv.core.formats.tasks import TAG_DIGITS, tenant_in, without_tenant
 from zkv.errors import InvalidRequest
 
 
+class DeclaredTask(Protocol):
+    """What a migration needs of a `TaskDefinition`."""
+
+    name: str
+    options: TaskOptions
+
+    @property
+    def signature(self) -> TaskSignature:
+        """The parameters and the result. Raises InvalidRequest."""
+
+    def check(self) -> None:
+        """Raise InvalidRequest if the task cannot be used."""
+
+
+class Tasks(Protocol):
+    """What a migration needs of the `AppTasks` of the app `name`."""
+
+    name: str
+
+    @property
+    def by_name(self) -> Mapping[str, DeclaredTask]:
+        """The declared tasks."""
+
+
 def migrate_queues(
-    tasks: AppTasks, report: MigrationReport, tenants: Mapping[str, str], *, prune: bool, with_shared: bool
+    tasks: Tasks, report: MigrationReport, tenants: Mapping[str, str], *, prune: bool, with_shared: bool
 ) -> Steps[None]:
     """Report or drop the undeclared schedules. A check also reports the jobs that this code cannot queue or run.
 
@@ -36,7 +61,7 @@ def migrate_queues(
         add_tenant(report, name, MigrationReport(report.is_check, problems=problems[id]))
 
 
-def _unusable_tasks(tasks: AppTasks) -> list[MigrationFinding]:
+def _unusable_tasks(tasks: Tasks) -> list[MigrationFinding]:
     """A declaration raises none of these errors, because a program can work without ever using that task."""
     found = []
     for task in tasks.by_name.values():
@@ -48,7 +73,7 @@ def _unusable_tasks(tasks: AppTasks) -> list[MigrationFinding]:
     return found
 
 
-def _schedules(rows: TaskRows, tasks: AppTasks, report: MigrationReport, *, prune: bool) -> Steps[None]:
+def _schedules(rows: TaskRows, tasks: Tasks, report: MigrationReport, *, prune: bool) -> Steps[None]:
     """A changed expression needs no step, because the first new worker replaces it."""
     queues = {
         one.options.label: one.options.queue for one in tasks.by_name.values() if one.options.schedule is not None
@@ -62,7 +87,7 @@ def _schedules(rows: TaskRows, tasks: AppTasks, report: MigrationReport, *, prun
         (report.steps if prune else report.undeclared).append(MigrationFinding("schedule", schedule.task, what))
 
 
-def _check_jobs(parts: list[TaskRows], tasks: AppTasks, problems: Mapping[str, list[MigrationFinding]]) -> Steps[None]:
+def _check_jobs(parts: list[TaskRows], tasks: Tasks, problems: Mapping[str, list[MigrationFinding]]) -> Steps[None]:
     """Add to the `problems` of each tenant's ID, or of "". A task that has changed its mode is another task."""
     rows = parts[0]
     by_tag = {task.options.tag: task for task in tasks.by_name.values()}

@@ -6,14 +6,14 @@ The documents come before the indexes, because a migration can remove the duplic
 from zkv.client.migrations.collections import CollectionRun
 from zkv.client.migrations.declarations import Declarations, DeclaredCollection
 from zkv.client.migrations.placements import PlacementsRun
-from zkv.client.migrations.queues import migrate_queues
+from zkv.client.migrations.queues import Tasks, migrate_queues
 from zkv.client.migrations.refusals import refused_declaration
 from zkv.client.migrations.report import MigrationReport, Progress
 from zkv.client.migrations.templates import store_template
 from zkv.client.migrations.tenants import TenantsRun, inside
-from zkv.client.tasks.definitions import AppTasks
 from zkv.client.tenants.context import TenantName, name_text
 from zkv.client.transactions.plain_writes import refuse_plain_write
+from zkv.client.transactions.same_cluster import AnyAsk
 from zkv.core.apps.memoize.deletion import drop_results_of_app
 from zkv.core.apps.memoize.groupings import record_groupings, sweep
 from zkv.core.client.concurrent_steps import concurrently
@@ -24,18 +24,22 @@ from zkv.documents.store.layout.collection import Namespace
 
 
 def migrate(
+    ask: AnyAsk,
     store: DocumentStore,
     declared: Declarations,
-    tasks: AppTasks,
+    tasks: Tasks,
     progress: Progress | None,
     *,
     check: bool,
     prune: bool,
     tenant: "TenantName | None" = None,
 ) -> Steps[MigrationReport]:
-    """Make the cluster match the code as far as possible, or with `check` only compare the two."""
+    """Make the cluster match the code as far as possible, or with `check` only compare the two.
+
+    `ask` only identifies the cluster, in whose transactions a migration is refused.
+    """
     if not check:
-        refuse_plain_write(tasks.client.ask)
+        refuse_plain_write(ask)
     app, report, collections = tasks.name, MigrationReport(check), declared.collections()
     progress = progress or (lambda *_: None)
     placements = PlacementsRun(store, app, report, changes=not check and tenant is None)

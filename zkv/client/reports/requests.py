@@ -2,10 +2,10 @@
 
 from collections.abc import Callable, Sequence
 from math import inf
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 from zkv.client import guards
-from zkv.client.app_connections import AppConnection, AsyncAppConnection
+from zkv.client.documents.blocking import Scope as DocumentScope
 from zkv.client.migrations.declarations import Declarations
 from zkv.client.reports.deadlines import Deadline
 from zkv.client.reports.parameters import Parameters
@@ -20,6 +20,27 @@ from zkv.core.client.steps import Steps
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.following.batches import Batch, Scope, Source
 from zkv.errors import InvalidRequest, Timeout
+
+
+class _Database(Protocol):
+    _scope: DocumentScope[Any]
+
+
+class _Client(Protocol):
+    _timeout_ms: int
+
+    def documents(self, database: str) -> _Database: ...
+
+
+class Connection(Protocol):
+    """What a report needs of an `AppConnection`, or of its asyncio twin."""
+
+    @property
+    def client(self) -> _Client:
+        """The client of the app."""
+
+    def ask(self, request: Request[Any], *, timeout_s: Duration | None = None) -> Any:
+        """Submit a request."""
 
 
 class Surroundings(NamedTuple):
@@ -41,7 +62,7 @@ class ReportRequest:
     def __init__(
         self,
         app: str,
-        connection: AppConnection | AsyncAppConnection,
+        connection: Connection,
         declared: Declarations,
         query: str,
         values: Values,

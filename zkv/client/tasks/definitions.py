@@ -13,6 +13,7 @@ from zkv.client.aio import AsyncClient
 from zkv.client.app_connections import AppConnection, AsyncAppConnection
 from zkv.client.client import Client
 from zkv.client.queues.blocking import surroundings
+from zkv.client.redefinitions import is_defined_again
 from zkv.client.tasks.keys import key_of, require_fitting_key
 from zkv.client.tasks.running_job import RunningJob, use_own_decimal_context
 from zkv.client.tasks.signature import Call, TaskSignature
@@ -214,18 +215,6 @@ def require_no_generator(name: str, function: Callable[..., Any]) -> None:
 def wraps_coroutine(function: Callable[..., Any]) -> bool:
     """Whether this is an `async def`, or a decorated one."""
     return inspect.iscoroutinefunction(inspect.unwrap(function, stop=inspect.iscoroutinefunction))
-
-
-def is_defined_again(earlier: Callable[..., Any], later: Callable[..., Any]) -> bool:
-    """Whether a notebook or a prompt has compiled a new `def` that takes the name of an earlier one."""
-    old, new = (inspect.unwrap(one, stop=inspect.ismethod) for one in (earlier, later))
-    if not inspect.isfunction(old) or not inspect.isfunction(new):
-        return False
-    if old.__globals__ is not new.__globals__ or old.__qualname__ != new.__qualname__:
-        return False
-    if "<" in new.__qualname__ or old.__code__ is new.__code__:  # lambdas, factories and loops make many of one name
-        return False
-    return new.__code__.co_filename != new.__globals__.get("__file__")
 
 
 def _error_classes(given: Any) -> tuple[type[BaseException], ...]:

@@ -30,7 +30,10 @@ _GUARDS: Final = {  # by the type of a column, in a file for spreadsheets
 
 
 class DocumentLine(NamedTuple):
-    """A document of a file, or the reason why the line has none. With `has_paths`, dotted titles have made objects."""
+    """A document of a file, or the reason why the line has none.
+
+    `has_paths` says that columns with titles such as `address.city` were turned into nested objects.
+    """
 
     number: int
     document: Document

@@ -238,7 +238,11 @@ class Memoized[**P, R](_Function[P, R]):
     def _later_hit(
         self, entry: MemoEntry[R], groupings: Groupings, args: _Args, kwargs: _Kwargs, read: object
     ) -> Hit[R] | None:
-        """Return a derived result that is current, or that of another caller. The read cache can serve the first."""
+        """Return a result that the first read could not confirm or find, or None if this caller must compute it.
+
+        A stored result counts if the data from which it was computed is unchanged. The read cache can answer that.
+        Otherwise this waits for a caller that is computing the result.
+        """
         client, hit, entry.groupings = self._client, None, groupings
         if (derived := entry.derived) is not None:
             with suppress(*UNREADABLE):

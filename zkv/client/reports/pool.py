@@ -65,7 +65,10 @@ class Pool:
 
     @contextmanager
     def working(self, copy: Copy, deadline: Deadline) -> Iterator[None]:
-        """Return a block in which the holder of a copy can run statements. Then its grant follows its size."""
+        """Return a block in which the holder of a copy can run statements.
+
+        After the block, the copy's share of the pool's memory is set to its new size, as far as the pool has room.
+        """
         deadline.wait(lambda timeout_s: self._queries.acquire(timeout=timeout_s))
         try:
             with copy.instance.lock:

@@ -73,7 +73,10 @@ class PassedRows:
                 self.resume = end if is_reverse else start
 
     def _read_until_leap(self, scanned: Iterator[Row]) -> tuple[bytes, bytes]:
-        """Return the bounds of the partition keys to leap over, or empty ones if the step or the range has ended."""
+        """Read up to a piece of a large value or a page of Redis, and return the bounds of the keys to skip there.
+
+        The bounds are empty if the step is full or the range has ended.
+        """
         while True:
             count, size = len(self.rows), self.size
             size_max = min(size + limits.SCAN_STEP_BYTES, limits.SCAN_PAGE_BYTES_MAX)

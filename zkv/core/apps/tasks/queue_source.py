@@ -102,7 +102,10 @@ class TaskSource(Source[TaskJob]):
         return self._ahead.is_older(surveys)
 
     def offers(self) -> dict[str, Offer]:
-        """The tenants that are known to wait, by their IDs. It is empty until a look has shown each of them."""
+        """Return the waiting jobs that were read ahead, by the IDs of their tenants. Shared jobs have the ID "".
+
+        For a queue of tenants, the result is empty unless the source reads the jobs of each tenant separately.
+        """
         has_more = self._has_more or self.offers_subqueues
         return {"": Offer(self.offered, has_more)} if self.offered or has_more else {}
 

@@ -520,7 +520,11 @@ class Catalogue:
     def _with_template(
         self, new: Collection, named: Namespace, adapt: Adapt
     ) -> Steps[tuple[Collection, list[AtomicOperation]]]:
-        """An app has its own declarations, so a recent template will do, and its commit stays in the tenant's shard."""
+        """Apply the template of the name to a new collection. Returns the result, and the operations for its commit.
+
+        The commit requires that the template is unchanged, except for an app. That has its own declarations, so a
+        recently read template suffices, and the commit stays in the tenant's shard.
+        """
         if self.placements is not None and self.placements.refuses:
             new, rows = adapt((yield from self.placements.recent_template(named)).template).applied_to(new)
             return new, [*rows]

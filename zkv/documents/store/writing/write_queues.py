@@ -208,7 +208,7 @@ class _Runner:
         except (NoRoom, OutOfDiskSpace, QuotaExceeded) as error:
             if len(outcomes) == 1 or (isinstance(error, ZkvError) and error.effect != "none"):
                 raise
-            raise self._with_fewer(1) from None  # the first write may add no data
+            raise self._with_fewer(1) from None  # alone, a write that needs no more space can succeed
         except ZkvError as error:
             is_shared_search = len(outcomes) > 1 and any(change.searches for change in changes)
             if not is_shared_search or error.effect != "none" or isinstance(error, Timeout | Unavailable):

@@ -25,7 +25,7 @@ from zkv.lab.sim.crossed.scene import Moment, Scene
 
 COUNTED_ENTRIES: Final = "counted entries"
 _TICKETS: Final = Namespace("tallies", "tickets")
-_OPEN: Final = 12  # as many are closed
+_OPEN: Final = 12  # the number of open tickets, and also of closed ones
 _LAST: Final = 2  # the results after a skip
 _FILTERS: Final = ({"state": "open"}, {"state": {"$in": ["open", "unused"]}}, {"state": {"$gt": "closed"}})
 _SCALE: Final = Scale(pause_s=0.15, padding=0, key_uses=0)

@@ -215,6 +215,6 @@ class Administration:
         So even a write that would change nothing is refused without the right.
         """
         self._state.catalogue.authority.require(Right.WRITE, namespace)
-        if self._state.journal is not None:
-            self._state.journal.has_writer = True
+        if self._state.transaction is not None:
+            self._state.transaction.journal.has_writer = True
         return self._state

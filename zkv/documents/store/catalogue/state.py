@@ -10,7 +10,7 @@ from zkv.documents.environment import Environment
 from zkv.documents.errors import WriteConflict
 from zkv.documents.spilling.temporary_files import Disk
 from zkv.documents.store.caches.eviction import trim
-from zkv.documents.store.caches.known_declarations import KnownDeclarations, WantedGuard
+from zkv.documents.store.caches.known_declarations import KnownDeclarations
 from zkv.documents.store.caches.plan_cache import RecentPlans
 from zkv.documents.store.caches.recent_documents import LargeReads, RecentConflicts, RecentDocuments, RecentEntries
 from zkv.documents.store.caches.recent_duplicates import RecentDuplicates
@@ -28,8 +28,16 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Index, Namespace
 from zkv.documents.store.layout.keys import name_key
 from zkv.documents.store.layout.parallel import RunAll
-from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Sessions
+from zkv.documents.store.overlay import Overlay
+
+
+class TransactionState(NamedTuple):
+    """What one attempt of a transaction owns. Its writes are buffered until a commit, which also checks all reads."""
+
+    overlay: Overlay  # the rows that it has read and written
+    journal: Journal
+    outside: "StoreState"  # the state that has begun it, for work that is no part of the transaction
 
 
 class StoreState(NamedTuple):
@@ -42,7 +50,6 @@ class StoreState(NamedTuple):
     - `run_all`: runs several operations, at once if the caller can send requests together.
     - `validates`: the validator of a collection can refuse documents. A WriteCheck applies in addition to it.
     - `collation`: the collation of the command, if it has one.
-    - `is_in_transaction`: writes are buffered until a commit, which also checks all reads.
     - `is_on_snapshot`: a DocumentSnapshot answers all requests.
     """
 
@@ -62,19 +69,13 @@ class StoreState(NamedTuple):
     garbage: deque[bytes]  # the latest prefixes that this client has dropped
     declarations: dict[Namespace, KnownDeclarations]
     placements: KnownPlacements
-    # Builds are in a layer above queries.
-    build_guard_index: Callable[["StoreState", Namespace, Form, Sequence[WantedGuard]], Steps[bool]]
-    allow_nulls: Callable[["StoreState", Collection, Index], Steps[None]]  # see `index_builds.optional_fields`
     given_time: TimeOfDay | None = None  # in place of that of the environment
     hides_expired: bool = False  # by `time`: see `expiry`
     awaited_ttls: Callable[[Collection], Sequence[Index]] | None = None  # declared, but not built yet
     validates: bool | WriteCheck = True
     collation: Collation | None = None
-    is_in_transaction: bool = False
     is_on_snapshot: bool = False
-    journal: Journal | None = None  # that of the transaction
-    has_read: Callable[[bytes], bool] | None = None  # whether the transaction has found the row with this key
-    has_written_in: Callable[[CheckRange], bool] | None = None  # whether it has put or deleted a row in this range
+    transaction: TransactionState | None = None
     reads: Reads | None = None  # gets what the queries of the command read
     builds_until_ms: int | None = None  # see `index_builds.build_leases.within_call`
     given_disk: Disk | None = None  # in place of that of the environment
@@ -99,12 +100,19 @@ class StoreState(NamedTuple):
     def has_named(self, namespace: Namespace) -> bool:
         """Whether this is a transaction that has written the row of this name, as the creation of a collection does."""
         key = name_key(*namespace)
-        return self.has_written_in is not None and self.has_written_in(CheckRange(key, key + b"\0", 0, 0))
+        return self.transaction is not None and self.transaction.overlay.has_written_in(
+            CheckRange(key, key + b"\0", 0, 0)
+        )
+
+    @property
+    def is_in_transaction(self) -> bool:
+        """Whether the operation runs in a transaction."""
+        return self.transaction is not None
 
     @property
     def is_at_one_moment(self) -> bool:
         """Whether the operation runs in a transaction or on a snapshot, so that its reads already show one moment."""
-        return self.is_in_transaction or self.is_on_snapshot
+        return self.transaction is not None or self.is_on_snapshot
 
     @property
     def time(self) -> TimeOfDay:

@@ -27,7 +27,21 @@ def allow_nulls(state: StoreState, collection: Collection, index: Index) -> Step
     """Replace the index that has the number of `index`. If it is not ready, only wait for the end of its build.
 
     Raises LongBuild in a large collection. The next such write, a worker or a migration then continues the build.
+    In a transaction, that build runs outside the transaction, and this raises IndexReplaced.
     """
+    if state.transaction is not None:
+        client = state.transaction.outside
+        client = client._replace(catalogue=client.catalogue.acting_for(state.catalogue.authority))
+        is_large = False
+        if not state.has_named(collection.namespace):  # otherwise even its tenant may exist only in the transaction
+            is_large = yield from without_checks(has_documents(client, collection, {}, _MANY_DOCUMENTS))
+        if is_large or not all(one.is_ready for one in collection.indexes):
+            yield from without_checks(_replace(client, collection, index))
+            raise IndexReplaced(f"the index {index.name} was replaced to allow many nulls")
+    yield from _replace(state, collection, index)
+
+
+def _replace(state: StoreState, collection: Collection, index: Index) -> Steps[None]:
     state = within_call(state)
     if not index.is_ready:
         yield from await_build(state, collection, index)
@@ -37,20 +51,6 @@ def allow_nulls(state: StoreState, collection: Collection, index: Index) -> Step
     except DocumentError as error:
         if error.code != Code.IndexBuildAborted:  # after a drop, the write's next attempt decides again
             raise
-
-
-def allow_nulls_in_transaction(
-    client: StoreState, state: StoreState, collection: Collection, index: Index
-) -> Steps[None]:
-    """As `allow_nulls`. In a large collection, this builds outside the transaction, and raises IndexReplaced."""
-    client = client._replace(catalogue=client.catalogue.acting_for(state.catalogue.authority))
-    is_large = False
-    if not state.has_named(collection.namespace):  # otherwise even its tenant may exist only in the transaction
-        is_large = yield from without_checks(has_documents(client, collection, {}, _MANY_DOCUMENTS))
-    if is_large or not all(one.is_ready for one in collection.indexes):
-        yield from without_checks(allow_nulls(client, collection, index))
-        raise IndexReplaced(f"the index {index.name} was replaced to allow many nulls")
-    yield from allow_nulls(state, collection, index)
 
 
 class _Replacement(IndexMigration):

@@ -14,6 +14,7 @@ from zkv.documents.store.caches.known_declarations import WantedGuard
 from zkv.documents.store.catalogue.expiry import Expiry
 from zkv.documents.store.catalogue.forms import Cause, Deviation, Form, encoded_other_ids, required_id
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.index_builds.guard_builds import build_guard_index
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -270,7 +271,7 @@ class FormMatches(Matches):
             form.postponed |= wanted
             state.known_declarations(collection).postponed.update(wanted)
         elif wanted:
-            if not (yield from state.build_guard_index(state, self._namespace, form, list(wanted.values()))):
+            if not (yield from build_guard_index(state, self._namespace, form, list(wanted.values()))):
                 form.unbuildable.update(wanted)
             return
         yield from self._allow_for(collection, [risks], [risks.lacking[0][0]])

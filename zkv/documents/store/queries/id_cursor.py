@@ -132,7 +132,7 @@ class IdCursor:
 
 def reads_other_ids_at_once(state: StoreState, collection: Collection, key: bytes) -> bool:
     """Whether a read of the document at `key` can include the other forms of its `_id` without a further request."""
-    return collection.is_in_one_shard and (state.has_read is None or not state.has_read(key))
+    return collection.is_in_one_shard and (state.transaction is None or not state.transaction.overlay.has_read(key))
 
 
 class IdRead:

@@ -26,6 +26,7 @@ from zkv.documents.store.catalogue.expiry import can_expire
 from zkv.documents.store.catalogue.forms import first_marks
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.changes.transaction_steps import commit_number
+from zkv.documents.store.index_builds.optional_fields import allow_nulls
 from zkv.documents.store.indexes.second_nulls import SecondNull
 from zkv.documents.store.indexes.unique_keys import duplicate
 from zkv.documents.store.layout import limits, requests
@@ -182,7 +183,7 @@ def until_done[T](
                 yield from mark_multikey(state, collection, found)
             except SecondNull as found:
                 assert collection is not None
-                yield from state.allow_nulls(state, collection, found.index)
+                yield from allow_nulls(state, collection, found.index)
             except ChangedCollection, NoSuchTable:
                 state.catalogue.forget(namespace)
     except DocumentError as error:
@@ -353,7 +354,7 @@ def _commit_all(
         buckets, number = sorted({*buckets, *homes}), commit_number(state.environment().random())
     shared = shared_entries(collection, changes)
     owners = (yield from requests.read_many_rows(shared, limits.READ_ROWS)) if shared else {}
-    journal = state.journal
+    journal = None if state.transaction is None else state.transaction.journal
     try:
         operations = [
             *conditions,
@@ -589,10 +590,10 @@ def mark_multikey(state: StoreState, collection: Collection, found: NewMultikey)
 def _store_mark(
     state: StoreState, collection: Collection, indexes: Sequence[Index], conditions: Sequence[CheckRange] = ()
 ) -> Steps[None]:
-    batches = state.journal.batches if state.journal is not None else 0
+    batches = state.transaction.journal.batches if state.transaction is not None else 0
     yield from state.catalogue.change_indexes(collection, indexes, also=conditions)
-    if state.journal is not None:  # the mark changes no result, so it can be committed without the document
-        state.journal.batches = batches
+    if state.transaction is not None:  # the mark changes no result, so it can be committed without the document
+        state.transaction.journal.batches = batches
 
 
 def _prefix(key: bytes) -> bytes:

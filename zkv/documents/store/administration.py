@@ -62,7 +62,7 @@ class Administration:
         yield from collection_commands.create_collection(
             self._writing(namespace), namespace, options, is_sharded=is_sharded
         )
-        if is_sharded and not self._state.is_in_transaction:
+        if is_sharded and self._state.transaction is None:
             yield from cut_requests.spread_created(self._state.catalogue, namespace)
 
     def modify_collection(self, namespace: Namespace, command: Mapping[str, Any]) -> Steps[Document]:
@@ -193,7 +193,7 @@ class Administration:
         """
         if namespace is None:
             yield from housekeeping.finish_builds(self._state, rotation)
-        elif not self._state.is_in_transaction and (found := (yield from self._state.catalogue.current(namespace))):
+        elif self._state.transaction is None and (found := (yield from self._state.catalogue.current(namespace))):
             yield from builds.finish_builds(self._state, found)
 
     def collect_garbage(self, rotation: Rotation | None = None) -> Steps[None]:
@@ -201,12 +201,12 @@ class Administration:
 
         In a transaction, this does nothing.
         """
-        if not self._state.is_in_transaction:
+        if self._state.transaction is None:
             yield from housekeeping.collect_garbage(self._state, rotation)
 
     def collect_permitted_garbage(self, database: str) -> Steps[None]:
         """As `collect_garbage`, for a client that may have a right on only this database."""
-        if not self._state.is_in_transaction:
+        if self._state.transaction is None:
             yield from housekeeping.collect_permitted_garbage(self._state, database)
 
     def _writing(self, namespace: Namespace) -> StoreState:

@@ -57,7 +57,7 @@ def cap_changes(collection: Collection, command: Mapping[str, Any]) -> dict[str,
 
 def refuse_in_transaction(state: StoreState) -> None:
     """Raise DocumentError in a transaction, which cannot write a capped collection."""
-    if state.is_in_transaction:
+    if state.transaction is not None:
         raise DocumentError(
             "Cannot write to a capped collection in a transaction", Code.OperationNotSupportedInTransaction
         )

@@ -73,7 +73,7 @@ def delete_some(state: StoreState, prefixes: Sequence[bytes]) -> Steps[None]:
     deletes the rest.
     """
     state.garbage.extend(prefixes)
-    left = 0 if state.is_in_transaction else limits.DROP_REQUESTS
+    left = 0 if state.transaction is not None else limits.DROP_REQUESTS
     with suppress(ZkvError):
         for prefix in prefixes:
             if left > 0:

@@ -36,7 +36,7 @@ class Lease:
     def is_due(self) -> bool:
         """Whether the lease must be taken or renewed now. A transaction needs none: it leaves nothing unfinished."""
         age_ms = abs(self._state.environment().now_ms - self._renewed_ms)
-        return not self._state.is_in_transaction and (not self._version or age_ms >= self._ttl_ms // _RENEWALS)
+        return self._state.transaction is None and (not self._version or age_ms >= self._ttl_ms // _RENEWALS)
 
     def is_held(self) -> Steps[bool]:
         """Whether any client has the lease."""

@@ -105,11 +105,6 @@ class StoreState(NamedTuple):
         )
 
     @property
-    def is_in_transaction(self) -> bool:
-        """Whether the operation runs in a transaction."""
-        return self.transaction is not None
-
-    @property
     def is_at_one_moment(self) -> bool:
         """Whether the operation runs in a transaction or on a snapshot, so that its reads already show one moment."""
         return self.transaction is not None or self.is_on_snapshot

@@ -114,7 +114,7 @@ class Backfill:
             if not page:
                 return
             # A large document can be read again after the scan. Its newer version would hide changes of the others.
-            by_range = not (self._state.is_in_transaction or has_header(as_page(scanned).contents))
+            by_range = not (self._state.transaction is not None or has_header(as_page(scanned).contents))
             is_added = yield from self._add_page(page, by_range=by_range)
             self._rows = min(2 * self._rows, limits.BUILD_PAGE_ROWS) if is_added else max(1, len(page) // 4)
 
@@ -130,7 +130,7 @@ class Backfill:
 
     def _is_counted(self) -> Steps[bool]:
         key = self.collection.roots[self._bucket] + COUNT
-        return self._state.is_in_transaction or (yield requests.read_rows([key]))[key] is not None
+        return self._state.transaction is not None or (yield requests.read_rows([key]))[key] is not None
 
     def _end(self) -> Steps[bytes]:
         """Return the encoded `_id` just after the bucket's last document, or empty bytes if it has none.

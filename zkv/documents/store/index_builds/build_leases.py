@@ -72,7 +72,7 @@ class BuildLease(Lease):
 
     def hold(self, collection: Collection) -> Steps[None]:
         """Take or renew the lease with the present progress, if that is due. Raises OtherBuilder or LongBuild."""
-        if self.done and self._is_late and not self._state.is_in_transaction:
+        if self.done and self._is_late and self._state.transaction is None:
             yield from self.release()
             raise LongBuild(self._namespace)
         if not self.is_due:

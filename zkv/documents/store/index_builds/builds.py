@@ -254,7 +254,7 @@ class _Build:
         value = encode({**failure, "details": dict(error.details)})
         if len(value) > _FAILURE_BYTES_MAX:
             value = encode({**failure, "details": {}})
-        if not self._state.is_in_transaction:
+        if self._state.transaction is None:
             yield requests.write([PutWithTtl(self._failure_key, value, limits.LEASE_MS)])
 
     def _reported(self) -> Steps[DocumentError | None]:

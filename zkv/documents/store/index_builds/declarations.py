@@ -173,7 +173,7 @@ class Declarations:
         failed: set[bytes] = set()
         checked: set[bytes] = set()
         first: Collection | None = None
-        state = self._state if is_explicit or self._state.is_in_transaction else within_call(self._state)
+        state = self._state if is_explicit or self._state.transaction is not None else within_call(self._state)
         for _ in attempts():
             collection, current = current or (yield from state.catalogue.current(self._namespace)), None
             if collection is None:

@@ -89,7 +89,7 @@ class Contest:
 
         A transaction always probes, and further ahead, because all that its leader reads can cause a conflict.
         """
-        if self._state.is_in_transaction:
+        if self._state.transaction is not None:
             yield from self._decide(max(limits.PAGE_ROWS, limits.TRIAL_ROWS), limits.TRIAL_ROWS)
         elif self._known is None:
             yield from self._decide(limits.TRIAL_ROWS, limits.TRIAL_ROWS)

@@ -31,7 +31,7 @@ def can_count(state: StoreState, opened: OpenCollection, plan: Plan) -> bool:
 
     A transaction must add its own writes to the entries, and the entries of expired documents must be left out.
     """
-    if state.is_in_transaction or opened.expired is None or opened.expired:
+    if state.transaction is not None or opened.expired is None or opened.expired:
         return False
     index = plan.scans[0].by
     if index.kind or any(scan.by.number != index.number or scan.test or scan.replaced for scan in plan.scans):

@@ -259,7 +259,7 @@ class Matches:
         them.
         """
         state = self._state
-        is_checked = state.is_in_transaction or (self._is_repeatable and not state.is_on_snapshot)
+        is_checked = state.transaction is not None or (self._is_repeatable and not state.is_on_snapshot)
         probed = self._contest.documents if self._contest is not None else 0
         result = yield from (with_requests(steps, Probing) if is_checked else steps)
         if state.reads is not None and self._contest is not None:
@@ -554,7 +554,7 @@ class Matches:
         if contest is not None:
             wanted = min(wanted, contest.page_rows)
         steps = self._source.next_page(wanted)
-        if self._state.is_in_transaction and self.plan.needs_filter and not (self.plan.scans or self.plan.ids):
+        if self._state.transaction is not None and self.plan.needs_filter and not (self.plan.scans or self.plan.ids):
             steps = searching(steps, self._query.filter, self.filter)
         found = yield from steps
         if self.expiry is not None:

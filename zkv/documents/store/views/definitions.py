@@ -35,7 +35,7 @@ def create_view(state: StoreState, namespace: Namespace, options: Mapping[str, A
     """
     check_new_name(namespace)
     refuse_in_tenant(namespace.database, "a view", "run its pipeline with `aggregate`")
-    if state.is_in_transaction:
+    if state.transaction is not None:
         what = "Cannot create a view in a multi-document transaction"
         raise DocumentError(what, Code.OperationNotSupportedInTransaction)
     if VIEW_ON not in options:

@@ -94,7 +94,7 @@ class BatchDocuments:
         A changed document has its condition in its write. A commit in parts would move that write up to an earlier
         condition on its key, and so before its description.
         """
-        if self._state.is_in_transaction:
+        if self._state.transaction is not None:
             return []
         return _without(list(dict.fromkeys(self._conditions)), {change.key for change in changes})
 
@@ -137,7 +137,7 @@ class BatchDocuments:
 
     def _first_taken(self, change: Change, conditions: list[Condition]) -> bytes:
         """Return the first new key that is known to exist, on condition that those before it do not. Raises Unread."""
-        if self._state.is_in_transaction or self._expiry is not None or change.searches:
+        if self._state.transaction is not None or self._expiry is not None or change.searches:
             raise Unread
         keys = change.new_keys
         place = [self._rows.has(key) for key in keys].index(True)

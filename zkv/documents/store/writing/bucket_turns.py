@@ -23,7 +23,7 @@ class _Turn:
 
 def in_turn[T](state: StoreState, collection: Collection, buckets: Sequence[int], commit: Steps[T]) -> Steps[T]:
     """Run `commit` once no other one uses these buckets. Only a caller on an event loop waits."""
-    if state.is_in_transaction or not can_pause():
+    if state.transaction is not None or not can_pause():
         return (yield from commit)
     name, own = (collection.id,), _Turn(buckets)
     queue: list[_Turn] = state.queues.setdefault(name, [])

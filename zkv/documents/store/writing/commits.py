@@ -266,7 +266,7 @@ def _commit_in_queue(
     recorded: Sequence[Recorded],
     conditions: Sequence[AtomicOperation],
 ) -> Steps[None]:
-    if state.is_in_transaction:
+    if state.transaction is not None:
         yield from confirm(collection)
     refuse_in_transaction(state)
     with in_queue(state, collection) as wait:
@@ -387,7 +387,7 @@ def _commit_all(
     if result is CommitStatus.OUTDATED and any(map(_SEARCHES, changes)):  # the next attempt must know of any text
         yield from text_conditions(state, collection, changes, may_assume=False)
     read = {change.key: change.before for change in changes[len(removals) :] if change.before is not None}
-    raise Contended(read) if result is CommitStatus.CONTENDED and read and not state.is_in_transaction else Interfered
+    raise Contended(read) if result is CommitStatus.CONTENDED and read and state.transaction is None else Interfered
 
 
 def refuse(
@@ -454,7 +454,7 @@ def commit(
         parts = [put for item, row in zip(recorded, rows, strict=True) for put in item.write.new_parts(item.key, row)]
         batch = [*conditions, *puts, *operations, *parts]
     try:
-        if state.is_in_transaction and (len(batch) <= _FEW or any(map(is_large, batch))):
+        if state.transaction is not None and (len(batch) <= _FEW or any(map(is_large, batch))):
             outcome = yield requests.buffered(batch)  # the transaction's own commit uploads large documents
         elif not any(map(is_large, batch)):
             outcome = yield from _send(state, collection, batch, recorded, in_parts=in_parts)
@@ -500,7 +500,7 @@ def _send(
     """Return the steps that send the batch. Their result is None if one of its retryable writes must not go on."""
     if recorded and any(item.write.must_end or not item.write.is_newest for item in recorded):
         return _nothing()
-    if collection.has_roots and not state.is_in_transaction:
+    if collection.has_roots and state.transaction is None:
         return written_with_roots(state, batch, in_parts=in_parts)
     return requests.written(batch, in_parts=in_parts)
 

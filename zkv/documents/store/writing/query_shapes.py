@@ -34,7 +34,7 @@ class Shape(NamedTuple):
 
 def shape_of(state: StoreState, query: Query) -> Shape:
     """Return the shape of a query. A time is a date, or a number of seconds or milliseconds since 1970."""
-    if state.is_in_transaction:
+    if state.transaction is not None:
         return Shape()
     times: dict[int, tuple[float, Any]] = {}
     kinds: list[str] = []

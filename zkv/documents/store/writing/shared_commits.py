@@ -91,7 +91,7 @@ def commit_shared(
 
 def _should_share(state: StoreState, own: _Write) -> bool:
     changes = own.changes
-    if state.is_in_transaction or own.meter.has_reservation or not (can_pause() or own.meter.can_block):
+    if state.transaction is not None or own.meter.has_reservation or not (can_pause() or own.meter.can_block):
         return False
     if not 0 < len(changes) <= _CHANGES_MAX:
         return False

@@ -47,7 +47,7 @@ def text_conditions(
     may_assume = may_assume and not removals and all(len(search.prefixes) == 1 for search in searches)
     if may_assume and not state.duplicates.has_any_beside(collection.prefixes[0], lambda: state.environment().now_ms):
         empty = [CheckRange(key, after_prefix(key), 0, 0) for key in dict.fromkeys(one.prefixes[0] for one in searches)]
-        if not state.is_in_transaction:
+        if state.transaction is None:
             return empty
         if (yield AssumeEmpty(empty)):
             return []

@@ -68,7 +68,7 @@ def with_readers(
             contested.append(path)
         if is_marked:
             has_text[path] = is_found or not search.prefixes
-        if is_marked and not is_found and not state.is_in_transaction:  # a transaction checks all its reads
+        if is_marked and not is_found and state.transaction is None:  # a transaction checks all its reads
             conditions += pages
     marked = collection._replace(text_readers=collection.text_readers.union(readers), has_text=has_text)
     return marked, conditions, contested

@@ -33,7 +33,7 @@ def modify(
         if state.reads is not None:
             state.reads.add_id(namespace)
         write = PendingWrite(encoded, modification, retry, statement, state=state)
-        if state.is_in_transaction and (answer := (yield from _try_alone(state, namespace, write))) is not None:
+        if state.transaction is not None and (answer := (yield from _try_alone(state, namespace, write))) is not None:
             return answer
         if (answer := (yield from run_write(state, namespace, write))) is not None:
             return answer

@@ -368,7 +368,7 @@ class _BatchRunner(_Runner):
 
 def _require(state: StoreState, collection: Collection, conditions: Sequence[Condition]) -> Steps[None]:
     """Check the conditions of writes that write nothing. Raises Interfered or ChangedCollection."""
-    if state.is_in_transaction:
+    if state.transaction is not None:
         yield from confirm(collection)
     elif (yield from requests.written([check(collection, 0), *conditions])).failed is not None:
         raise Interfered

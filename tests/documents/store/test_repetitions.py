@@ -264,7 +264,7 @@ def test_attempt_on_a_snapshot_can_write() -> None:
 
 def test_report_that_outlasts_a_reservation_gets_a_snapshot_early() -> None:
     shop = bank()
-    shop.client._state.snapshot_permits.wasted(shop.environment().now_ms)
+    shop.client._state.client.snapshot_permits.wasted(shop.environment().now_ms)
     assert transact(shop, lambda transaction: report(shop, transaction, 2)) == 3
 
 

@@ -89,7 +89,7 @@ def test_a_shape_is_planned_once_and_the_cache_is_bounded(planner: Mock, monkeyp
     assert planner.call_count == 1
     for path in "abc":
         shop.find({"user": 1, path: 1})
-    assert len(shop.client._state.plans.shapes) == 2
+    assert len(shop.client._state.client.plans.shapes) == 2
 
 
 def test_a_range_of_one_value_does_not_lend_its_order_to_a_wider_one() -> None:
@@ -119,9 +119,9 @@ def test_threads_share_full_caches(monkeypatch: pytest.MonkeyPatch) -> None:
     def learn(_: int) -> None:
         for number in range(5_000):
             key = b"%d" % (number % 9)
-            state.plans.learn_shape(key, ())
-            state.entries.learn((key, key), [key])
-            state.recent.add(key, Row(number, b""))
+            state.client.plans.learn_shape(key, ())
+            state.rows.entries.learn((key, key), [key])
+            state.rows.documents.add(key, Row(number, b""))
 
     interval_s = sys.getswitchinterval()
     sys.setswitchinterval(1e-6)
@@ -130,4 +130,4 @@ def test_threads_share_full_caches(monkeypatch: pytest.MonkeyPatch) -> None:
             list(threads.map(learn, range(4)))
     finally:
         sys.setswitchinterval(interval_s)
-    assert len(state.plans.shapes) <= 4
+    assert len(state.client.plans.shapes) <= 4

@@ -69,7 +69,7 @@ def test_waiting_inserts_share_a_commit(retries: bool) -> None:
     assert sorted(int(event["documentKey"]["t"]) for event in all_events(shop, stream)) == [*range(1, 9)]
     assert together(shop, inserts(shop.new_client(), retries)) == [1 if retries else Code.DuplicateKey] * 8
     assert is_valid(shop)
-    assert not shop.client._state.queues
+    assert not shop.client._state.rows.queues
 
 
 @both_kinds
@@ -137,7 +137,7 @@ def test_a_long_insert_is_repeated_without_effect(monkeypatch: pytest.MonkeyPatc
 def test_an_insert_with_older_indexes_does_not_join() -> None:
     shop = placed(1)
     current = shop.new_client()
-    current._state = current._state._replace(queues=shop.client._state.queues)
+    current._state = current._state._replace(rows=current._state.rows._replace(queues=shop.client._state.rows.queues))
     shop.run(current.create_indexes(USERS, [{"key": {"at": 1}, "name": "at"}]))
     shop.run(insert(current, 10))
     assert together(shop, [*inserts(current), insert(shop.client, 9)]) == [1] * 9
@@ -213,7 +213,7 @@ def test_writes_of_different_documents_share_a_commit(kind: str, retries: bool) 
         assert together(shop, writes(shop.new_client(), kind, retries)) == [1] * 8
     assert [event["operationType"] for event in all_events(shop, stream)] == [kind.replace("upsert", "insert")] * 8
     assert is_valid(shop)
-    assert not shop.client._state.queues
+    assert not shop.client._state.rows.queues
 
 
 @pytest.mark.parametrize("removes", [False, True])

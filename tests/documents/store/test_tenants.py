@@ -247,10 +247,9 @@ def test_the_caches_stay_bounded_over_many_tenants(monkeypatch: pytest.MonkeyPat
         shop.run(shop.client.declared_indexes(invoices_of(name), specs).build())
         shop.run(shop.client.insert(invoices_of(name), [{"number": 1}]))
         assert len(shop.all(shop.client, invoices_of(name), filter={"number": 1})) == 1
-    assert (
-        list(state.catalogue._collections) == list(state.declarations) == [invoices_of(str(n)) for n in range(15, 20)]
-    )
-    assert len(state.plans.shapes) == 1
+    latest = [invoices_of(str(n)) for n in range(15, 20)]
+    assert list(state.catalogue._collections) == list(state.client.declarations) == latest
+    assert len(state.client.plans.shapes) == 1
     assert len({id(one.indexes) for one in state.catalogue._collections.values()}) == 1
     assert len(shop.all(shop.client, invoices_of("0"))) == 1
 

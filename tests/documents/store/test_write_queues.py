@@ -200,4 +200,4 @@ def test_cancelled_caller_fails_no_other_caller(requests: int) -> None:
     asyncio.run(run())
     assert tasks.pop(1).cancelled() == (sent.count(1) >= requests)
     assert [task.result()["value"]["_id"] for task in tasks] in ([0, 1, 2], [0, 2, 3])
-    assert not shop.client._state.queues
+    assert not shop.client._state.rows.queues

@@ -156,7 +156,7 @@ class Administration:
 
     def take_postponed(self, namespace: Namespace, form: Form) -> None:
         """Give a new form the guard indexes that transactions have lacked, whose own forms can have ended with them."""
-        if (known := self._state.declarations.get(namespace)) is not None:
+        if (known := self._state.client.declarations.get(namespace)) is not None:
             form.postponed, known.postponed = known.postponed, {}
 
     def build_postponed(self, namespace: Namespace, form: Form) -> Steps[None]:

@@ -6,7 +6,6 @@ A cached document can be old. So it only serves a write that requires its versio
 from collections.abc import Sequence
 
 from zkv.core.client.scan import ScanWindow
-from zkv.core.client.transactions.hot_rows import HotRows
 from zkv.core.shard.key_layout import Row
 from zkv.documents.store.caches.eviction import oldest, trim
 from zkv.documents.store.layout import limits
@@ -85,7 +84,6 @@ class RecentConflicts:
     """When commits last had a conflict, by the key that their search reserves or that of their `optional_copies`."""
 
     def __init__(self) -> None:
-        self.hot_rows = HotRows()  # of transactions
         self._times_ms: dict[bytes, int] = {}
 
     def has(self, key: bytes, now_ms: int, within_ms: int = 0) -> bool:

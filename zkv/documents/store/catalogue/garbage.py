@@ -61,8 +61,8 @@ def discard_abandoned_pieces(state: StoreState) -> Steps[None]:
 
 def collect_own_garbage(state: StoreState) -> Steps[None]:
     """Delete the rest of what this client has dropped. Unlike `collect_garbage`, it reads no marks of others."""
-    prefixes = state.garbage.copy()
-    state.garbage.clear()
+    prefixes = state.client.garbage.copy()
+    state.client.garbage.clear()
     yield from each([_collect(prefix, ALL_REQUESTS) for prefix in prefixes])
 
 
@@ -72,7 +72,7 @@ def delete_some(state: StoreState, prefixes: Sequence[bytes]) -> Steps[None]:
     In a transaction, nothing is deleted. The command has already succeeded, so an error is ignored. `collect_garbage`
     deletes the rest.
     """
-    state.garbage.extend(prefixes)
+    state.client.garbage.extend(prefixes)
     left = 0 if state.transaction is not None else limits.DROP_REQUESTS
     with suppress(ZkvError):
         for prefix in prefixes:

@@ -1,9 +1,13 @@
-"""The context that each operation gets: the caches of its client, and the options of its command."""
+"""The context that each operation gets, divided by what a client, a transaction and a command own.
+
+Invariant: all caches are hints. No result depends on their being current.
+"""
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from zkv.core.client.transactions.hot_rows import HotRows
 from zkv.core.shard.atomic_batch import CheckRange
 from zkv.documents.collation import Collation
 from zkv.documents.environment import Environment
@@ -31,6 +35,38 @@ from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.retryable_writes import Sessions
 from zkv.documents.store.overlay import Overlay
 
+_DROPPED_PREFIXES_MAX: Final = 1_024  # all indexes of a sharded collection
+
+
+class ClientState:
+    """What one client keeps between operations, and shares with all its commands and transactions."""
+
+    def __init__(self) -> None:
+        self.sessions = Sessions()
+        self.plans = RecentPlans()
+        self.declarations: dict[Namespace, KnownDeclarations] = {}
+        self.placements = KnownPlacements()
+        self.segments = RecentSegments()
+        self.large_reads = LargeReads()
+        self.duplicates = RecentDuplicates()
+        self.hot_rows = HotRows()
+        self.snapshot_permits = SnapshotPermits()
+        self.garbage: deque[bytes] = deque(maxlen=_DROPPED_PREFIXES_MAX)  # the latest prefixes that it has dropped
+
+
+class RecentRows(NamedTuple):
+    """The caches and queues of single rows. A transaction has its own, because it sees other rows than its client."""
+
+    documents: RecentDocuments
+    entries: RecentEntries
+    conflicts: RecentConflicts
+    queues: dict[tuple[object, ...], list[Any]]  # the writers of each document, query or capped collection
+
+    @staticmethod
+    def empty() -> "RecentRows":
+        """Return new caches and queues."""
+        return RecentRows(RecentDocuments(), RecentEntries(), RecentConflicts(), {})
+
 
 class TransactionState(NamedTuple):
     """What one attempt of a transaction owns. Its writes are buffered until a commit, which also checks all reads."""
@@ -41,11 +77,9 @@ class TransactionState(NamedTuple):
 
 
 class StoreState(NamedTuple):
-    """The context of an operation. Copies of this tuple differ in their options, and share the caches.
+    """The context of one command. It owns the options, and shares `client`, `rows` and `transaction` with others.
 
-    Invariant: all caches are hints. No result depends on their being current.
-
-    - `catalogue`, `sessions`, `recent`, `entries`, `segments`, `large_reads`, `plans`, `conflicts`: the caches.
+    - `catalogue`: finds collections with the rights and the tenant of the command.
     - `environment`: returns the time, the source of randomness and the disk.
     - `run_all`: runs several operations, at once if the caller can send requests together.
     - `validates`: the validator of a collection can refuse documents. A WriteCheck applies in addition to it.
@@ -54,28 +88,17 @@ class StoreState(NamedTuple):
     """
 
     catalogue: Catalogue
-    sessions: Sessions
     environment: Callable[[], Environment]
     run_all: RunAll
-    recent: RecentDocuments
-    entries: RecentEntries
-    segments: RecentSegments
-    large_reads: LargeReads
-    plans: RecentPlans
-    conflicts: RecentConflicts
-    queues: dict[tuple[object, ...], list[Any]]  # the writers of each document, query or capped collection
-    snapshot_permits: SnapshotPermits
-    duplicates: RecentDuplicates
-    garbage: deque[bytes]  # the latest prefixes that this client has dropped
-    declarations: dict[Namespace, KnownDeclarations]
-    placements: KnownPlacements
+    client: ClientState
+    rows: RecentRows
+    transaction: TransactionState | None = None
     given_time: TimeOfDay | None = None  # in place of that of the environment
     hides_expired: bool = False  # by `time`: see `expiry`
     awaited_ttls: Callable[[Collection], Sequence[Index]] | None = None  # declared, but not built yet
     validates: bool | WriteCheck = True
     collation: Collation | None = None
     is_on_snapshot: bool = False
-    transaction: TransactionState | None = None
     reads: Reads | None = None  # gets what the queries of the command read
     builds_until_ms: int | None = None  # see `index_builds.build_leases.within_call`
     given_disk: Disk | None = None  # in place of that of the environment
@@ -91,18 +114,16 @@ class StoreState(NamedTuple):
 
     def known_declarations(self, collection: Collection) -> KnownDeclarations:
         """Return what this client knows. It starts anew after a drop, a rename, a restore, or a drop of all indexes."""
-        known = self.declarations.get(collection.namespace)
+        known = self.client.declarations.get(collection.namespace)
         if known is None or not known.holds_for(collection):
-            known = self.declarations[collection.namespace] = KnownDeclarations(collection)
-            trim(self.declarations, limits.CACHED_COLLECTIONS)
+            known = self.client.declarations[collection.namespace] = KnownDeclarations(collection)
+            trim(self.client.declarations, limits.CACHED_COLLECTIONS)
         return known
 
     def has_named(self, namespace: Namespace) -> bool:
         """Whether this is a transaction that has written the row of this name, as the creation of a collection does."""
-        key = name_key(*namespace)
-        return self.transaction is not None and self.transaction.overlay.has_written_in(
-            CheckRange(key, key + b"\0", 0, 0)
-        )
+        key, transaction = name_key(*namespace), self.transaction
+        return transaction is not None and transaction.overlay.has_written_in(CheckRange(key, key + b"\0", 0, 0))
 
     @property
     def is_at_one_moment(self) -> bool:

@@ -109,7 +109,7 @@ def merge(state: StoreState, target: Namespace, output: Output, results: Iterato
     pattern: Mapping[str, Any] = {"_id": 1}
     if output.on != ("_id",):
         unique = partial(_unique_pattern, output.on, effective(state.collation, None))
-        state = state._replace(catalogue=state.catalogue.requiring(target, unique), queues={})
+        state = state._replace(catalogue=state.catalogue.requiring(target, unique), rows=state.rows._replace(queues={}))
         pattern = unique((yield from state.catalogue.current(target)))
     has_written = False
     try:

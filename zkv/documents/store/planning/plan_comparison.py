@@ -59,7 +59,7 @@ class Contest:
         self._found = 0  # by the leader
         query = _shape(goal.filter), tuple(goal.sort), goal.results == inf
         self._shape = collection.id, query, tuple([one.number for plan in plans for one in plan.indexes])
-        known = state.plans.find(self._shape)
+        known = state.client.plans.find(self._shape)
         self._known = known if known is not None and known.place < len(plans) else None
         self._leader = self._known.place if self._known is not None else 0
 
@@ -106,9 +106,9 @@ class Contest:
         """
         self._read, self._entries, self._found = self._read + documents, self._entries + entries, self._found + found
         if self._probes:
-            self._state.plans.learn(self._shape, Winner(self._leader, self._waste))
+            self._state.client.plans.learn(self._shape, Winner(self._leader, self._waste))
         elif self._known is not None and self._waste > limits.REPLAN_FACTOR * (self._known.waste + 1):
-            self._state.plans.learn(self._shape, None)
+            self._state.client.plans.learn(self._shape, None)
 
     def review(self) -> Steps[bool]:
         """Probe all plans again. If one is cheaper than the running plan, make it the `leader` and return True."""

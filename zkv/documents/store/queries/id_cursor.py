@@ -115,7 +115,7 @@ class IdCursor:
 
     def _read_placed(self, opened: OpenCollection) -> Steps[list[bytes]]:
         """Read a document that its shard key places, first in the bucket in which it was last seen."""
-        recent, collection_id, encoded = self._state.recent, opened.collection.id, self._encoded_id
+        recent, collection_id, encoded = self._state.rows.documents, opened.collection.id, self._encoded_id
         bucket = recent.take_bucket(collection_id, encoded)
         found = yield from read_documents(opened, [encoded], None if bucket is None else {encoded: bucket})
         recent.learn_bucket(collection_id, encoded, found[0].bucket if found else None)
@@ -202,5 +202,5 @@ class IdRead:
             return []
         if is_header(row.value):
             return None
-        self._state.recent.add(self.key, row)  # an update often follows, and then needs no read
+        self._state.rows.documents.add(self.key, row)  # an update often follows, and then needs no read
         return [row.value]

@@ -165,7 +165,7 @@ class Matches:
         try:
             return self._plans_of(collection, spec)
         except DocumentError as error:
-            raise with_way_out(error, self._state.declarations.get(collection.namespace)) from None
+            raise with_way_out(error, self._state.client.declarations.get(collection.namespace)) from None
 
     def _plans_of(self, collection: Collection, spec: Mapping[str, Any]) -> Sequence[Plan]:
         query, collation = self._query, self._query.collation
@@ -176,7 +176,7 @@ class Matches:
         elif self._beside_ids is not None and not query.sort and (by_ids := id_list_plan(collection, spec)):
             plans, self._id_plan = [by_ids], by_ids
         else:
-            plans = plans_by_shape(self._state.plans, collection, spec, query.sort, has_limit=query.limit > 0)
+            plans = plans_by_shape(self._state.client.plans, collection, spec, query.sort, has_limit=query.limit > 0)
         if query.distinct and not query.hint:
             plan = distinct_plan(collection, query.distinct, spec, collation, plans)
             return plans if plan is None else [plan]
@@ -408,7 +408,7 @@ class Matches:
             require_readable(index)
         if self.buckets:
             opened.buckets, opened.found_in = self.buckets, {}
-        recent = self._state.entries if self._wants_one else None
+        recent = self._state.rows.entries if self._wants_one else None
         opened.indexes, opened.is_paged = indexes, self._query.skip > 0 or self._query.limit > 1
         plan, after = rest or self.plan, self._query.after
         if self._query.skip or self._query.needs_only_ids:

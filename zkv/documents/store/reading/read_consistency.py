@@ -201,9 +201,9 @@ class _Record:
         elif self._may_look_ahead and any(wanted):
             self._may_look_ahead = False
             self._first = wanted[-1] if isinstance(wanted[-1], ScanWindow) else None
-            if self._first is not None and self._state.large_reads.takes_snapshot(self._first):
+            if self._first is not None and self._state.client.large_reads.takes_snapshot(self._first):
                 raise _Contended
-            if self._first in self._state.large_reads:
+            if self._first in self._state.client.large_reads:
                 self._first_markers = yield from self._read_markers()
         answers = [self._known.pop(asked, None) if asked is not None else None for asked in wanted]
         unknown = [place for place, answer in enumerate(answers) if answer is None]
@@ -222,12 +222,12 @@ class _Record:
     def remember_size(self) -> None:
         """Record whether this read was large, for later reads that begin with the same scan."""
         if self._first is not None and (self.is_large or self._first_markers is not None):
-            self._state.large_reads.learn(self._first, is_large=self.is_large)
+            self._state.client.large_reads.learn(self._first, is_large=self.is_large)
 
     def remember_change(self) -> None:
         """If this read was large, record that it has needed a snapshot."""
         if self._first is not None and self.is_large:
-            self._state.large_reads.learn(self._first, is_large=True, snapshots=limits.CONTENDED_READS)
+            self._state.client.large_reads.learn(self._first, is_large=True, snapshots=limits.CONTENDED_READS)
 
     def _become_large(self) -> Steps[None]:
         if self._first_markers is None:

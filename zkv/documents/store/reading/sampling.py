@@ -101,7 +101,7 @@ class _Draws:
         if documents < limits.SAMPLED_ROWS_MIN + limits.SAMPLED_FACTOR * self._size:
             return None
         self._opened.needs_moment = False
-        segments = self._state.segments.find(collection.id)
+        segments = self._state.client.segments.find(collection.id)
         if segments is not None and segments.versions != counts:
             lasts = [segments.last_before(after_prefix(prefix)) for prefix in self._prefixes]
             yield from run_all([self._read(segments, start) for start in lasts])
@@ -111,7 +111,7 @@ class _Draws:
                 yield from self._read(segments, prefix)
             segments.known = documents
         segments.versions = counts
-        self._state.segments.keep(collection.id, segments)
+        self._state.client.segments.keep(collection.id, segments)
         return segments
 
     def _draw(self, segments: Segments, count: int) -> Steps[list[Stored]]:

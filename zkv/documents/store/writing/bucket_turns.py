@@ -26,7 +26,7 @@ def in_turn[T](state: StoreState, collection: Collection, buckets: Sequence[int]
     if state.transaction is not None or not can_pause():
         return (yield from commit)
     name, own = (collection.id,), _Turn(buckets)
-    queue: list[_Turn] = state.queues.setdefault(name, [])
+    queue: list[_Turn] = state.rows.queues.setdefault(name, [])
     own.has_begun = all(own.buckets.isdisjoint(turn.buckets) for turn in queue if turn.has_begun)
     queue.append(own)
     try:
@@ -39,7 +39,7 @@ def in_turn[T](state: StoreState, collection: Collection, buckets: Sequence[int]
         queue.remove(own)
         _begin_next(queue)
         if not queue:
-            state.queues.pop(name, None)
+            state.rows.queues.pop(name, None)
 
 
 def _begin_next(queue: list[_Turn]) -> None:

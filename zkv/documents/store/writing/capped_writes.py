@@ -116,7 +116,7 @@ def in_queue(state: StoreState, collection: Collection) -> Iterator[Steps[None]]
     would only make each other fail.
     """
     name, own = (collection.namespace, b""), object()
-    queue = state.queues.setdefault(name, [])
+    queue = state.rows.queues.setdefault(name, [])
     queue.append(own)
 
     def wait() -> Steps[None]:
@@ -130,4 +130,4 @@ def in_queue(state: StoreState, collection: Collection) -> Iterator[Steps[None]]
     finally:
         queue.remove(own)
         if not queue:
-            state.queues.pop(name, None)
+            state.rows.queues.pop(name, None)

@@ -378,7 +378,7 @@ def _commit_all(
         elif collection.placement and len(operations) <= limits.CACHED_WRITE_OPERATIONS:
             for change in changes:
                 bucket = change.bucket if change.after is not None else None
-                state.recent.learn_bucket(collection.id, change.encoded_id, bucket)
+                state.rows.documents.learn_bucket(collection.id, change.encoded_id, bucket)
         return
     if isinstance(result, DuplicateRow):
         for change in changes:
@@ -609,4 +609,4 @@ def _remember(state: StoreState, operations: Sequence[AtomicOperation], results:
         if type(operation) is not PutIf or not isinstance(version, int) or not version:
             continue
         if kind_of(operation.key) == DOCUMENT and len(operation.value) <= limits.ROW_BYTES:
-            state.recent.add(operation.key, Row(version, operation.value))
+            state.rows.documents.add(operation.key, Row(version, operation.value))

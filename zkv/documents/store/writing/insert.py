@@ -66,7 +66,7 @@ def insert(
     An absent collection is created. With `ordered`, the first error ends the insert. With `retry`, a repetition gets
     the stored outcomes and inserts nothing twice.
     """
-    write = RetryableWrite(state.sessions, retry) if retry is not None else None
+    write = RetryableWrite(state.client.sessions, retry) if retry is not None else None
     while True:
         try:
             collection = yield from state.catalogue.find_or_create(namespace, first_marks(state.form))

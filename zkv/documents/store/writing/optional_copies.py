@@ -21,11 +21,11 @@ def written_with_roots(state: StoreState, batch: Sequence[AtomicOperation], *, i
     """Send the batch as `requests.written` does. If a condition fails, it is one of the batch."""
     copies, now_ms = copy_rows(batch), state.environment().now_ms
     keys = [one.key for one in copies if isinstance(one, Put)]  # the last row of each root
-    if keys and not any(state.conflicts.has(key, now_ms, _COPYING_MS) for key in keys):
+    if keys and not any(state.rows.conflicts.has(key, now_ms, _COPYING_MS) for key in keys):
         checks = [CheckNoHistory(key, _NO_SUCH_VERSION) for key in keys]
         outcome = yield from written([*batch, *checks], in_parts=in_parts)
         if outcome.failed is None or outcome.failed < len(batch):
             return outcome
         for key in keys:
-            state.conflicts.add(key, now_ms)
+            state.rows.conflicts.add(key, now_ms)
     return (yield from written([*batch, *copies], in_parts=in_parts))

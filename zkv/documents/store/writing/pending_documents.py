@@ -57,7 +57,7 @@ class DocumentsById:
                 bucket = self._likely_bucket(write)
                 if bucket is None:
                     return False
-                row = self._state.recent.take(document_key(self._collection, bucket, write.target))
+                row = self._state.rows.documents.take(document_key(self._collection, bucket, write.target))
                 if row is None:
                     return False
                 self._stored[write.target] = Stored(bucket, write.target, row)
@@ -70,7 +70,7 @@ class DocumentsById:
         bucket = None
         if self._collection.placement:
             bucket = self._likely_bucket(write)
-            self._state.recent.take_bucket(self._collection.id, write.target)
+            self._state.rows.documents.take_bucket(self._collection.id, write.target)
         guesses = None if bucket is None else {write.target: bucket}
         opened, query = OpenCollection(self._collection), write.modification.query
         may_be_text = self._collection.may_have_text_id
@@ -149,7 +149,7 @@ class DocumentsById:
         if not collection.placement:
             return collection.bucket(write.target)
         named = named_bucket(collection, write.modification.query.filter)
-        return named if named is not None else self._state.recent.bucket_of(collection.id, write.target)
+        return named if named is not None else self._state.rows.documents.bucket_of(collection.id, write.target)
 
 
 class FirstMatches:

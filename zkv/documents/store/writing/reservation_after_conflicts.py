@@ -50,8 +50,8 @@ class Contention:
         if self._search:
             turn = collection.roots[0] + TURN + self._search
             if self._conflicts:
-                self._state.conflicts.add(turn, now_ms)
-            if self._state.conflicts.has(turn, now_ms):
+                self._state.rows.conflicts.add(turn, now_ms)
+            if self._state.rows.conflicts.has(turn, now_ms):
                 keys.append(turn)
         if self._search is not None and self._conflicts > 1:
             keys += [root + DESCRIPTION for root in collection.roots]

@@ -105,7 +105,7 @@ def _should_share(state: StoreState, own: _Write) -> bool:
     if before is not None and after is not None:
         return False  # an update that names its shard key depends on no other bucket
     # A document in its own home needs no two phases. But it would meet the locks of those that do.
-    queue: list[_Write] = state.queues.get((own.collection.id, _QUEUE), [])
+    queue: list[_Write] = state.rows.queues.get((own.collection.id, _QUEUE), [])
     return any(one.spans_buckets() for one in queue.copy())
 
 
@@ -126,7 +126,7 @@ def _store_sessions(own: _Write) -> Steps[bool]:
 def _pass_queue(state: StoreState, own: _Write) -> Steps[None]:
     """Wait until another caller has tried to commit the write, or commit it. `own.error` then has the outcome."""
     name = own.collection.id, _QUEUE
-    queue: list[_Write] = state.queues.setdefault(name, [])
+    queue: list[_Write] = state.rows.queues.setdefault(name, [])
     is_alone = len(queue) < _ALONE_MAX and own.take()
     group = [own]
     queue.append(own)
@@ -151,8 +151,8 @@ def _pass_queue(state: StoreState, own: _Write) -> Steps[None]:
             queue.remove(own)
         for following in queue[:1]:
             following.meter.wake()
-        if not queue and state.queues.get(name) is queue:
-            state.queues.pop(name, None)
+        if not queue and state.rows.queues.get(name) is queue:
+            state.rows.queues.pop(name, None)
 
 
 def _wait(queue: list[_Write], own: _Write) -> Steps[bool]:

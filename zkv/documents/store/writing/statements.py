@@ -66,7 +66,7 @@ def run_statements(
     Returns the pairs (position, answer) of the successful statements, and the errors by position. Consecutive
     statements on single documents share a commit, if that is possible.
     """
-    retry = RetryableWrite(state.sessions, retry_id) if retry_id is not None else None
+    retry = RetryableWrite(state.client.sessions, retry_id) if retry_id is not None else None
     answers: list[tuple[int, Answer]] = []
     errors: Errors = {}
     batch: WriteBatch | None = None
@@ -226,7 +226,7 @@ def find_and_modify(
     modification = Modification(query, changed, answer, bool(command.get("upsert")))
     if state.form is not None:
         modification = _in_form(state.form, modification, command, "update")
-    retry = RetryableWrite(state.sessions, retry_id) if retry_id is not None else None
+    retry = RetryableWrite(state.client.sessions, retry_id) if retry_id is not None else None
     try:
         return (yield from modify(state, namespace, modification, retry))
     except IsView:

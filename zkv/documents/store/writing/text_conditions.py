@@ -45,7 +45,8 @@ def text_conditions(
     """
     searches = [search for change in changes for search in change.searches]
     may_assume = may_assume and not removals and all(len(search.prefixes) == 1 for search in searches)
-    if may_assume and not state.duplicates.has_any_beside(collection.prefixes[0], lambda: state.environment().now_ms):
+    duplicates = state.client.duplicates
+    if may_assume and not duplicates.has_any_beside(collection.prefixes[0], lambda: state.environment().now_ms):
         empty = [CheckRange(key, after_prefix(key), 0, 0) for key in dict.fromkeys(one.prefixes[0] for one in searches)]
         if state.transaction is None:
             return empty
@@ -53,7 +54,7 @@ def text_conditions(
             return []
     found = yield from run_searches(collection, searches, state.run_all)
     if any(page.rows for one in found for page in one.pages):
-        state.duplicates.add(collection.prefixes[0], state.environment().now_ms)
+        duplicates.add(collection.prefixes[0], state.environment().now_ms)
     removed = {removal.encoded_id for removal in removals}
     for one in found:
         if any(stored.encoded_id not in removed for stored in one.documents):

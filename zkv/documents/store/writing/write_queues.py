@@ -64,7 +64,7 @@ _UPSERTS_MAX: Final = 3  # after so many duplicates without a matching document,
 def run_write(state: StoreState, namespace: Namespace, write: PendingWrite) -> Steps[Answer | None]:
     """Commit a write, together with those of other callers with the same target, and return `write.answer()`."""
     name = namespace, write.target, write.shape is None
-    queue: list[PendingWrite] = state.queues.setdefault(name, []) if write.target else []
+    queue: list[PendingWrite] = state.rows.queues.setdefault(name, []) if write.target else []
     queue.append(write)
     waits = 0
     try:
@@ -83,7 +83,7 @@ def run_write(state: StoreState, namespace: Namespace, write: PendingWrite) -> S
         write.has_left = True
         queue.remove(write)
         if not queue:
-            state.queues.pop(name, None)
+            state.rows.queues.pop(name, None)
         elif (following := _first(queue)) is not None:
             following.meter.wake()
     if write.outcome is None:

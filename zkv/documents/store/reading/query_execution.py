@@ -202,7 +202,7 @@ class Matches:
     def choose(self, collection: Collection) -> Steps[None]:
         """Set `plans`, and set `plan` to the plan with which a read would begin. Raises DocumentError."""
         if self._list_plans(collection):
-            yield from self._open_contest(collection)
+            yield from self._open_contest(collection, is_repeatable=False)
 
     def is_by_ids(self) -> bool:
         """Whether the plan for the cached collection reads documents by `_id`, so that no index can count them."""
@@ -223,7 +223,7 @@ class Matches:
         plan = covered[0]
         if len(plans) > 1 and (plan := min(covered, key=lambda candidate: candidate.tests_entries)).tests_entries:
             contest = Contest(self._state, collection, plans, self._goal())
-            if not (yield from self._probing(contest.is_cheapest_count(plan))):
+            if not (yield from self._probing(contest.is_cheapest_count(plan), is_repeatable=False)):
                 return None
         self._adopt(collection, plan)
         return plan
@@ -235,13 +235,13 @@ class Matches:
         plans = self.plans
         if len(plans) > 1:
             return True
-        self._contest = self._progress = None
+        self._contest = None
         self._adopt(collection, plans[0])
         return False
 
-    def _open_contest(self, collection: Collection) -> Steps[None]:
+    def _open_contest(self, collection: Collection, *, is_repeatable: bool) -> Steps[None]:
         self._contest = Contest(self._state, collection, self.plans, self._goal())
-        yield from self._probing(self._contest.open())
+        yield from self._probing(self._contest.open(), is_repeatable=is_repeatable)
         self._adopt(collection, self._contest.leader)
 
     def _goal(self) -> Goal:
@@ -252,14 +252,14 @@ class Matches:
     def _is_match(self, stored: Stored) -> bool:
         return self.filter.matches(stored.seen_by(self.filter))
 
-    def _probing[T](self, steps: Steps[T]) -> Steps[T]:
+    def _probing[T](self, steps: Steps[T], *, is_repeatable: bool) -> Steps[T]:
         """Run steps of the contest, and count the documents that they read.
 
         If a transaction or a consistency check would record their requests, these are wrapped in `Probing` to exempt
         them.
         """
         state = self._state
-        is_checked = state.transaction is not None or (self._is_repeatable and not state.is_on_snapshot)
+        is_checked = state.transaction is not None or (is_repeatable and not state.is_on_snapshot)
         probed = self._contest.documents if self._contest is not None else 0
         result = yield from (with_requests(steps, Probing) if is_checked else steps)
         if state.reads is not None and self._contest is not None:
@@ -385,7 +385,7 @@ class Matches:
         return (yield from consume())
 
     def _after_opening[T](self, collection: Collection, steps: Steps[T]) -> Steps[T]:
-        yield from self._open_contest(collection)
+        yield from self._open_contest(collection, is_repeatable=True)
         return (yield from steps)
 
     def _begin(self, opened: OpenCollection) -> None:
@@ -450,7 +450,7 @@ class Matches:
         assert opened is not None
         if not contest.is_due or not progress.can_resume or not (yield from self._may_change_plan(opened)):
             return False
-        if not (yield from self._probing(contest.review())):
+        if not (yield from self._probing(contest.review(), is_repeatable=self._is_repeatable)):
             return False
         self._adopt(opened.collection, contest.leader, is_change=True)
         self._begin_plan(opened)

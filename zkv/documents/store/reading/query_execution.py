@@ -1,24 +1,17 @@
-"""Runs a query: chooses its plan, and filters, sorts, skips and limits the documents, page by page.
+"""Runs a query by the plan that `plan_choice` gives: filters, sorts, skips and limits the documents, page by page.
 
 Between two pages, no shard keeps any state for the query. The pages that are read within `Matches.at_one_moment` show
 one moment. Later pages may have documents that were written meanwhile, as in MongoDB.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from math import inf
 from typing import Any
 
-from zkv.documents.collation import Collation, effective
-from zkv.documents.collation.scopes import following, run_in
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each, tick
-from zkv.documents.query import EVERYTHING, Filter, is_plain
-from zkv.documents.query.normal_form import REWRITTEN, normal_form
-from zkv.documents.query.projection import Project, plain_projection
 from zkv.documents.query.used_paths import Paths, filter_paths, sort_paths, united
 from zkv.documents.slow_queries import READ_MIN
-from zkv.documents.store.caches.known_declarations import with_way_out
 from zkv.documents.store.catalogue.expiry import Expiry, can_expire
 from zkv.documents.store.catalogue.index_library_versions import require_readable
 from zkv.documents.store.catalogue.state import StoreState
@@ -29,31 +22,24 @@ from zkv.documents.store.layout.page_decoding import decoded_page, exact_fields,
 from zkv.documents.store.layout.pages import as_page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.planning.candidate_plans import make_plans
-from zkv.documents.store.planning.distinct_plans import distinct_plan
-from zkv.documents.store.planning.id_lists import beside_id_list, id_list_plan
 from zkv.documents.store.planning.page_starts import from_position
 from zkv.documents.store.planning.plan import Plan
-from zkv.documents.store.planning.plan_comparison import Contest, Goal
-from zkv.documents.store.planning.shapes import plans_by_shape
-from zkv.documents.store.planning.target_buckets import target_buckets
 from zkv.documents.store.planning.text_plans import no_text_index, with_scores
 from zkv.documents.store.reading.best_matches import BestMatches
 from zkv.documents.store.reading.entry_tallies import can_skip, skip_entries
 from zkv.documents.store.reading.expired_entries import begin_expiry, live_documents
 from zkv.documents.store.reading.index_gain import Counts, IndexGain, report_slow
-from zkv.documents.store.reading.intercepted_requests import with_requests
 from zkv.documents.store.reading.moved_documents import MovesSource
+from zkv.documents.store.reading.plan_choice import PlanChoice
 from zkv.documents.store.reading.plan_switches import Progress
 from zkv.documents.store.reading.query import Query as Query
 from zkv.documents.store.reading.read_consistency import Guarded, at_one_moment
 from zkv.documents.store.reading.replaced_indexes import reopened
 from zkv.documents.store.reading.result_entries import result_entries, skip_ids
-from zkv.documents.store.reading.sampling import Sampler
 from zkv.documents.store.reading.sort_prefilter import SortPrefilter
 from zkv.documents.store.reading.sorting import SortedDocuments
 from zkv.documents.store.reading.transaction_scans import searching
-from zkv.documents.store.reading.unchecked_requests import Probing, without_probing
+from zkv.documents.store.reading.unchecked_requests import without_probing
 from zkv.documents.store.sources.bare_ids import BareId
 from zkv.documents.store.sources.dropped_collection_checks import (
     ChangedCollection,
@@ -64,11 +50,10 @@ from zkv.documents.store.sources.dropped_collection_checks import (
 )
 from zkv.documents.store.sources.sources import IndexSource, Source
 from zkv.documents.text.scores import sorts_by_score
-from zkv.documents.text.search import TextSearch, search_of, with_search
 from zkv.errors import ZkvError
 
 
-class Matches:
+class Matches(PlanChoice):
     """One run of a query. `next_page` returns its documents, in order, until `is_finished`.
 
     Invariants:
@@ -77,110 +62,31 @@ class Matches:
     - Within `at_one_moment`, the run can start over. `_begin` resets everything that an attempt has counted.
     - After a change of the plan, no document is returned twice, and a sorted query stays sorted: see `Progress`.
 
-    `plans` has the candidate plans, and `plan` is the one in use. `_contest` measures them if there are several.
     `_source` reads the documents of `plan`, and `_sorted` holds them if the plan does not have their order. `_skip` and
-    `_left` are what remains of the skip and the limit. Attributes that most queries never change have their defaults in
-    the class.
+    `_left` are what remains of the skip and the limit. Attributes that a query can leave unchanged have their defaults
+    in the class.
     """
 
-    plans: Sequence[Plan] = ()
     used_paths: Paths = None  # what the caller will decode of each match, if it says so
     is_returned_whole = is_grouped = False  # what the caller does with the matches
-    placed: Collection | None = None  # the collection, if it has a placement
-    buckets: Sequence[int] = ()  # those of `placed` that can have matches
     expiry: Expiry | None = None  # the documents that the run leaves out, by the time of its beginning
-    _normal_form: Mapping[str, Any] | None = None  # of the filter, if it can differ
-    _planned_for: Collection | None = None  # see `plan_ahead`
-    _beside_ids: Filter | None = None  # the other conditions of a filter that lists `_id`s
-    _id_plan: Plan | None = None  # it reads only these `_id`s
-    _contest: Contest | None = None
+    keys_counted = 0  # index entries that a count has read in place of documents
     _progress: Progress | None = None  # with a contest, or once a plan with an index needs a second page
     _entries: Sequence[IndexSource] = ()  # those of `_source`, while the skip can use them
-    _is_reported = False
-    _names_command = False  # its plan is that of the command in `state.reads`
+    _examined = 0  # documents that were read
+    _found = _matched = 0  # documents that were returned, and that have passed the filter
+    _gain: IndexGain | None = None
+    _source: Source | None = None
+    _sorted: SortedDocuments | None = None
 
     def __init__(self, state: StoreState, namespace: Namespace, query: Query, *, is_valid: bool = False) -> None:
-        self._filter: Filter | None = None
-        self._search: TextSearch | None = None
-        self._given_collation = query.collation or state.collation
-        if self._given_collation is not None:
-            query = query._replace(collation=effective(self._given_collation, None))
-        if (others := beside_id_list(query.filter)) is not None:
-            self._beside_ids = query._replace(filter=others).compile_filter() if others else EVERYTHING
-        elif not is_plain(query.filter):
-            query = query._replace(filter=with_search(query.filter))
-            self._filter = None if is_valid else query.compile_filter()
-            self._search = search_of(query.filter)
+        super().__init__(state, namespace, query, is_valid=is_valid)
         self.is_finished = False
-        self._examined = 0  # documents that were read
-        self.keys_counted = 0  # index entries that a count has read in place of documents
-        self.plan: Plan | None = None
-        self._state = state
-        self._namespace = namespace
-        self._query = query
         self._is_repeatable = False  # within `at_one_moment`
-        self._found = self._matched = 0  # documents that were returned, and that have passed the filter
-        self._gain: IndexGain | None = None
-        self._sort_key = query.compile_sort()
         self._skip = query.skip
         self._left = query.limit or None
         self._opened: OpenCollection | None = None
-        self._source: Source | None = None
-        self._sorted: SortedDocuments | None = None
         self._page_rows = limits.FIRST_PAGE_ROWS
-
-    @property
-    def filter(self) -> Filter:
-        """The compiled filter. A simple filter is compiled only on first use, because an index alone may answer it."""
-        if self._filter is None:
-            self._filter = self._query.compile_filter()
-        return self._filter
-
-    @property
-    def collation(self) -> Collation | None:
-        """The collation of the query. It includes the default of the collection only after `plans_for` has run."""
-        return self._query.collation
-
-    def compile_projection(self, spec: Mapping[str, Any]) -> Project:
-        """Compile a projection to a function that applies it in this query's collation. Raises DocumentError."""
-        plain = plain_projection(spec)
-        return plain or following(lambda: self.collation, lambda: self._query.compile_projection(spec, self.filter))
-
-    def plans_for(self, collection: Collection) -> Sequence[Plan]:
-        """List the candidate plans for this collection, and adopt its default collation. Raises DocumentError.
-
-        The planner needs a valid filter, which the constructor has checked unless its caller passed `is_valid`.
-        """
-        collation = effective(self._given_collation, collection.collation)
-        if collation != self._query.collation:
-            self._query = self._query._replace(collation=collation)
-            self._filter, self._sort_key = None, self._query.compile_sort()
-        query = self._query
-        self.placed, self.buckets = None, ()
-        if query.sample and not self._state.is_at_one_moment:
-            return [Plan(Sampler(self._state, query.sample), is_exact=True, needs_filter=False)]
-        spec = query.filter
-        if not REWRITTEN.isdisjoint(spec):
-            spec = self._normal_form = run_in(collation, normal_form, spec, query.variables)
-        try:
-            return self._plans_of(collection, spec)
-        except DocumentError as error:
-            raise with_way_out(error, self._state.client.declarations.get(collection.namespace)) from None
-
-    def _plans_of(self, collection: Collection, spec: Mapping[str, Any]) -> Sequence[Plan]:
-        query, collation = self._query, self._query.collation
-        if collection.placement:
-            self.placed, self.buckets = collection, target_buckets(collection, spec, collation)
-        if query.hint or collation is not None:
-            plans = make_plans(collection, spec, query.sort, query.hint, collation, has_limit=query.limit > 0)
-        elif self._beside_ids is not None and not query.sort and (by_ids := id_list_plan(collection, spec)):
-            plans, self._id_plan = [by_ids], by_ids
-        else:
-            plans = plans_by_shape(self._state.client.plans, collection, spec, query.sort, has_limit=query.limit > 0)
-        if query.distinct and not query.hint:
-            plan = distinct_plan(collection, query.distinct, spec, collation, plans)
-            return plans if plan is None else [plan]
-        return plans
 
     def guard(self, opened: OpenCollection) -> Guarded | None:
         """Return the `guard` for `at_one_moment`. Only `FormMatches` has one."""
@@ -193,86 +99,6 @@ class Matches:
     def in_form(self, page: Sequence[Stored], documents: Iterable[Document], paths: Paths) -> Iterable[Document]:
         """Return the `documents` of a page, which are decoded at these paths, as the caller sees them there."""
         return documents
-
-    def plan_ahead(self, collection: Collection) -> Sequence[Plan]:
-        """Return `plans_for`, and keep them for a read that finds the same state of the collection."""
-        self.plans, self._planned_for = self.plans_for(collection), collection
-        return self.plans
-
-    def choose(self, collection: Collection) -> Steps[None]:
-        """Set `plans`, and set `plan` to the plan with which a read would begin. Raises DocumentError."""
-        if self._list_plans(collection):
-            yield from self._open_contest(collection, is_repeatable=False)
-
-    def is_by_ids(self) -> bool:
-        """Whether the plan for the cached collection reads documents by `_id`, so that no index can count them."""
-        collection = self._state.catalogue.known(self._namespace)
-        if collection is None or self._query.hint or (self._beside_ids is None and not is_plain(self._query.filter)):
-            return False
-        return "_id" in self._query.filter and all(plan.ids for plan in self.plan_ahead(collection))
-
-    def covered_plan(self, collection: Collection) -> Steps[Plan | None]:
-        """Choose a plan that can count the matches from index entries alone, without reading documents.
-
-        Returns None if there is no such plan, or if another plan costs less.
-        """
-        plans = self.plan_ahead(collection)
-        covered = [plan for plan in plans if plan.is_covered]
-        if not covered:
-            return None
-        plan = covered[0]
-        if len(plans) > 1 and (plan := min(covered, key=lambda candidate: candidate.tests_entries)).tests_entries:
-            contest = Contest(self._state, collection, plans, self._goal())
-            if not (yield from self._probing(contest.is_cheapest_count(plan), is_repeatable=False)):
-                return None
-        self._adopt(collection, plan)
-        return plan
-
-    def _list_plans(self, collection: Collection) -> bool:
-        """Set `plans`, and return whether there are several. A single plan is adopted at once."""
-        if collection is not self._planned_for:
-            self.plans, self._planned_for = self.plans_for(collection), None
-        plans = self.plans
-        if len(plans) > 1:
-            return True
-        self._contest = None
-        self._adopt(collection, plans[0])
-        return False
-
-    def _open_contest(self, collection: Collection, *, is_repeatable: bool) -> Steps[None]:
-        self._contest = Contest(self._state, collection, self.plans, self._goal())
-        yield from self._probing(self._contest.open(), is_repeatable=is_repeatable)
-        self._adopt(collection, self._contest.leader)
-
-    def _goal(self) -> Goal:
-        query = self._query
-        results = query.skip + query.limit if query.limit else inf
-        return Goal(self._normal_form or query.filter, query.sort, results, self._is_match, self.buckets)
-
-    def _is_match(self, stored: Stored) -> bool:
-        return self.filter.matches(stored.seen_by(self.filter))
-
-    def _probing[T](self, steps: Steps[T], *, is_repeatable: bool) -> Steps[T]:
-        """Run steps of the contest, and count the documents that they read.
-
-        If a transaction or a consistency check would record their requests, these are wrapped in `Probing` to exempt
-        them.
-        """
-        state = self._state
-        is_checked = state.transaction is not None or (is_repeatable and not state.is_on_snapshot)
-        probed = self._contest.documents if self._contest is not None else 0
-        result = yield from (with_requests(steps, Probing) if is_checked else steps)
-        if state.reads is not None and self._contest is not None:
-            state.reads.documents += self._contest.documents - probed
-        return result
-
-    def _adopt(self, collection: Collection, plan: Plan, *, is_change: bool = False) -> None:
-        self.plan, reads = plan, self._state.reads
-        if reads is not None and (is_change or not self._is_reported):
-            if self._names_command:
-                reads.plan = ""
-            self._is_reported, self._names_command = True, not reads.plan
-            reads.add_query(collection, plan.indexes, is_by_id=plan.is_by_id)
 
     def require_source(self, collection: Collection) -> Steps[None]:
         """Check that a writer of these documents has the same collection as the one that they were read from.

@@ -12,6 +12,7 @@ from zkv.documents import limits
 from zkv.documents.errors import DocumentError
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.reading.intercepted_requests import with_requests
+from zkv.documents.store.reading.plan_choice import PlanChoice
 from zkv.documents.store.reading.query_execution import Matches
 
 Document = dict[str, Any]
@@ -247,7 +248,7 @@ def test_join_without_equalities_keeps_the_collection_that_it_has_read(shop: Sho
 @pytest.mark.parametrize(("page", "plans"), [([], 3), (NEWEST, 2)])
 def test_join_of_one_document_plans_each_query_once(shop: Shop, page: list[Document], plans: int) -> None:
     inner = joined(where(OWN, {"$lt": ["$at", {"$add": ["$$user", 5]}]}), *page)
-    with mock.patch.object(Matches, "plans_for", autospec=True, side_effect=Matches.plans_for) as planned:
+    with mock.patch.object(PlanChoice, "plans_for", autospec=True, side_effect=PlanChoice.plans_for) as planned:
         [user] = aggregated(shop, USERS, [{"$match": {"_id": 1}}, inner])
     assert ([one["at"] for one in user["posts"]], planned.call_count) == ([1], plans)
 

@@ -30,7 +30,8 @@ from zkv.documents.store.planning.min_max import Hint
 from zkv.documents.store.queries.cursors import Cursor, ResultCursor
 from zkv.documents.store.queries.form_matches import matches_of
 from zkv.documents.store.queries.pipeline_cursor import PipelineCursor, PipelineRun, all_results
-from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.reading.plan_choice import PlanChoice
+from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.sources.bare_ids import ID_PROJECTION
 from zkv.errors import NoSuchTable
 
@@ -130,7 +131,8 @@ def _is_ordered(state: StoreState, namespace: Namespace, query: Find) -> bool:
     if collection is None:
         return False
     try:
-        return Matches(state, namespace, Query(*query, collation=state.collation)).plans_for(collection)[0].is_sorted
+        choice = PlanChoice(state, namespace, Query(*query, collation=state.collation))
+        return choice.plans_for(collection)[0].is_sorted
     except DocumentError:  # the cached collection can lack an index that the query needs
         return False
 
@@ -145,12 +147,12 @@ def _with_jumps(state: StoreState, namespace: Namespace, query: Query, firsts: F
         return query
     jumping = query._replace(distinct=firsts, needs_only_ids=False)
     try:
-        matches = Matches(state, namespace, jumping)
-        plan = matches.plans_for(collection)[0]
+        choice = PlanChoice(state, namespace, jumping)
+        plan = choice.plans_for(collection)[0]
     except DocumentError:  # as in `_is_ordered`
         return query
     with suppress(NoSuchTable):
-        if (yield from jumps_far(plan, collection, matches.buckets or range(len(collection.prefixes)), state.run_all)):
+        if (yield from jumps_far(plan, collection, choice.buckets or range(len(collection.prefixes)), state.run_all)):
             return jumping
     return query
 

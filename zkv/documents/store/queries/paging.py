@@ -22,6 +22,7 @@ from zkv.documents.store.planning.page_starts import Position
 from zkv.documents.store.queries.form_matches import FormMatches
 from zkv.documents.store.queries.page_tokens import PageEnd, PageTokens
 from zkv.documents.store.reading.paging import Page
+from zkv.documents.store.reading.plan_choice import PlanChoice
 from zkv.documents.store.reading.query import Query
 from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.text.scores import by_score_field
@@ -55,7 +56,7 @@ def read_page(
 ) -> Steps[Page[bytes]]:
     """Return up to `size` matches as BSON, from the token `after` on. Raises DocumentError."""
     _require_fixed_order(query)
-    Matches(state, namespace, query)  # it refuses an invalid filter or sort, so that the token is not blamed
+    PlanChoice(state, namespace, query)  # it refuses an invalid filter or sort, so that the token is not blamed
     tokens = PageTokens(namespace, query)
     ties, position = ((yield from _ties(state, namespace, query)), None) if after is None else tokens.read(after)
     query = query._replace(sort={**query.sort, TIES: ties}, limit=size + 1, after=position)
@@ -96,8 +97,8 @@ def _ties(state: StoreState, namespace: Namespace, query: Query) -> Steps[int]:
     if collection is None:
         return usual
     for ties in (usual, -usual):
-        matches = Matches(state, namespace, query._replace(sort={**query.sort, TIES: ties}, limit=1))
+        choice = PlanChoice(state, namespace, query._replace(sort={**query.sort, TIES: ties}, limit=1))
         with suppress(DocumentError):  # the cached collection can lack an index that the query needs
-            if any(plan.is_sorted for plan in matches.plans_for(collection)):
+            if any(plan.is_sorted for plan in choice.plans_for(collection)):
                 return ties
     return usual

@@ -20,7 +20,8 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.natural_order import NATURAL
 from zkv.documents.store.queries.cursors import BATCH_BYTES_MAX, Cursor, ResultCursor
-from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.reading.plan_choice import PlanChoice
+from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.sources.capped_source import position_lost, read_in_order
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection, read_checked, read_on
 from zkv.documents.text.search import search_of, with_search
@@ -48,12 +49,12 @@ def open_tail(
             raise DocumentError(f"tailable cursor requested on non capped collection {namespace}")
         if not (yield from read_totals(opened.collection)).documents:
             return nothing
-        matches = Matches(state, namespace, query)
-        matches.plans_for(opened.collection)  # gives the filter the collation of the collection
-        project = matches.compile_projection(projection) if projection else None
+        compiled = PlanChoice(state, namespace, query)
+        compiled.plans_for(opened.collection)  # gives the filter the collation of the collection
+        project = compiled.compile_projection(projection) if projection else None
 
         def content(stored: Stored) -> bytes | None:
-            if not matches.filter.matches(stored.seen_by(matches.filter)):
+            if not compiled.filter.matches(stored.seen_by(compiled.filter)):
                 return None
             return stored.row.value if project is None else encode(project(stored.exact))
 

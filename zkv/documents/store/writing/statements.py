@@ -19,7 +19,8 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import Inexact, decode_exactly, without_bytes
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.retryable_writes import Answer, OutdatedNumber, RetryableWrite, RetryId
-from zkv.documents.store.reading.query_execution import Matches, Query
+from zkv.documents.store.reading.plan_choice import PlanChoice
+from zkv.documents.store.reading.query_execution import Query
 from zkv.documents.store.writing.pending_writes import PendingWrite
 from zkv.documents.store.writing.query_shapes import Shape
 from zkv.documents.store.writing.retries_after_drop import require_first_attempt
@@ -221,7 +222,7 @@ def find_and_modify(
     if not is_removal:
         changed = _update_of(command, "query", "update", variables, fills_timestamps=state.fills_timestamps)
     fields = command.get("fields") or {}
-    project = Matches(state, namespace, query).compile_projection(fields) if fields else None
+    project = PlanChoice(state, namespace, query).compile_projection(fields) if fields else None
     answer = partial(_found_answer, project, is_new=bool(command.get("new")))
     modification = Modification(query, changed, answer, bool(command.get("upsert")))
     if state.form is not None:

@@ -35,7 +35,7 @@ class Query(NamedTuple):
       any suffice that include the first of each group.
     - `needs_only_ids`: the matches may lack their other fields.
     - `form`: the filter and the sort see the documents in it.
-    - `after`: the position at which the previous page has ended: see `paging`. The sort then ends with TIES.
+    - `after`: the position at which the previous page has ended: see `queries.paging`. The sort ends with TIES.
     """
 
     filter: Mapping[str, Any] = {}

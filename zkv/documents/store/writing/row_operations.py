@@ -1,7 +1,7 @@
 """Turns changes of documents into conditional operations on rows: documents, index entries and counts.
 
 A new document is put on condition that its key is absent, and a changed one on condition that it has the version that
-was read. `unique_keys` builds the operations that keep a unique index free of duplicates.
+was read. `indexes.unique_keys` builds the operations that keep a unique index free of duplicates.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -166,6 +166,7 @@ def test_a_transaction_invalidates_in_the_tenant_of_within(app, zkv_client):
         assert page() == "c4"
 
 
+@pytest.mark.rule(109)
 @cluster
 @GROUPS
 @pytest.mark.parametrize("cache", [0, 1_000_000])

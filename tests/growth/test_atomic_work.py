@@ -1,6 +1,6 @@
 """What large scripts and transactions cost, and how Redis gateways share a key.
 
-The cost must be linear. `python -m tools.growth.atomic_work` measures it with django-redis, SAQ and RQ.
+The cost must be linear.
 """
 
 import asyncio

@@ -1,14 +1,15 @@
 """The scrub finds damage that the node's cache hides, keeps its rate and its position, and rests between passes."""
 
+import mmap
+import os
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from random import Random
 from unittest.mock import Mock
 
 import pytest
 
-from tools.growth.damage import flip
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.server.scrubber import Scrubber
 from zkv.storage import scrub
@@ -18,6 +19,25 @@ from zkv.storage.open_engine import open_engine
 
 ROWS = {b"r%03d" % row: Random(row).randbytes(896) for row in range(100)}  # each counts as 1,000 bytes
 AT_ONCE = ScrubSettings(2**40, 0)
+
+
+def flip(directory: Path, needle: bytes) -> bool:
+    """Flip the first byte of `needle` in the engine's files, and return whether any has it.
+
+    The files can have dead copies of a row beside the live one, so all are changed.
+    """
+    is_found = False
+    for path in [*directory.glob("*.sst"), *directory.glob("*.sqlite")]:
+        with (
+            suppress(FileNotFoundError, ValueError),  # the file is deleted, or still empty
+            path.open("r+b") as file,
+            mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content,
+        ):
+            at = -1
+            while (at := content.find(needle, at + 1)) >= 0:
+                os.pwrite(file.fileno(), bytes([needle[0] ^ 0xFF]), at)
+                is_found = True
+    return is_found
 
 
 @pytest.fixture(params=["rocksdb", "sqlite"])

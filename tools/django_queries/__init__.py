@@ -1,1 +1,0 @@
-"""Measures the queries of a Django site on zkv and on mongod. This package is also the Django app of that site."""

@@ -1,21 +1,22 @@
 """`python -m tools.followed_shard` measures what watchers and reports cost the nodes, and what they cost the writers.
 
-An app with 1,000 tenants runs in three nodes. Each pair of figures comes from alternating rounds, and is their median.
+An app with 1,000 tenants runs in three nodes. Each figure is the median of alternating rounds.
 A further app lies in another shard, which nothing follows.
 """
 
 import asyncio
-import sys
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Coroutine
 from copy import deepcopy
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
-from pathlib import Path
-from statistics import median
+from typing import Annotated, Any
 
 import zkv
+from tools.harness import Bench, Figures, benchmark
+from tools.harness.loads import rate_of
+from tools.harness.usage import total_cpu_s
 from zkv.client.runners import run_async
 from zkv.core.client.changefeeds.changefeed import Changefeed
 from zkv.core.client.changefeeds.follower import Follower
@@ -24,8 +25,7 @@ from zkv.core.formats import apps, tenants
 from zkv.core.formats.documents import DOCUMENTS
 from zkv.testing import Cluster
 
-_TENANTS, _ROUNDS, _WRITERS = 1_000, 7, 32
-_ROUND_S, _IDLE_S, _READS = 1, 10, 100
+_TENANTS, _WRITERS, _READS = 1_000, 32, 100
 _FOLLOWED, _UNFOLLOWED = "shop", "blog"
 _DOCUMENT = bytes(300)
 
@@ -42,19 +42,15 @@ def _collection(app: str, tenant: int, number: int = 0) -> bytes:
 
 
 class _Trial:
-    def __init__(self, cluster: Cluster, client: zkv.AsyncClient) -> None:
-        self._pids = [cluster.pid(name) for name in cluster.running() if name.startswith("node")]
+    def __init__(self, cluster: Cluster, client: zkv.AsyncClient, seconds: float) -> None:
+        self.cpu_s = partial(total_cpu_s, cluster, "node")
+        self._seconds = seconds
         self._client = client
         self._numbers = count()
         self._apps: dict[str, tuple[zkv.AsyncApp, zkv.AsyncTypedCollection[_Note]]] = {}
         self._collections = {
             app: [_collection(app, one) for one in range(_TENANTS)] for app in (_FOLLOWED, _UNFOLLOWED)
         }
-
-    def cpu_s(self) -> float:
-        """The CPU time of all threads of the nodes."""
-        threads = [one for pid in self._pids for one in Path(f"/proc/{pid}/task").glob("*/schedstat")]
-        return sum([int(one.read_text(encoding="ascii").split()[0]) for one in threads]) / 1e9
 
     async def steps[T](self, steps: Steps[T]) -> T:
         return await run_async(self._client.ask, steps, 30)
@@ -67,7 +63,7 @@ class _Trial:
                 txn.put(collection + row, value, table=DOCUMENTS)
 
     async def raw_rate(self, app: str) -> float:
-        return await _rate(lambda number: self.insert(self._collections[app][number % _TENANTS]))
+        return await rate_of(_WRITERS, lambda n: self.insert(self._collections[app][n % _TENANTS]), self._seconds)
 
     async def typed_rate(self, name: str) -> float:
         """Insert models into tenants of an app, as its users do."""
@@ -77,7 +73,7 @@ class _Trial:
             with app.tenant(number % _WRITERS):
                 await notes.insert_one(_Note(next(self._numbers), number % 100, "x" * len(_DOCUMENT)))
 
-        return await _rate(insert)
+        return await rate_of(_WRITERS, insert, self._seconds)
 
     async def declare(self, name: str) -> None:
         app = self._client.app(name)
@@ -112,71 +108,51 @@ class _Trial:
             assert len(changes) == 9
         return (self.cpu_s() - before) / _READS * 1e6
 
-    async def idle_cost(self) -> tuple[float, float]:
+    async def idle_cost(self) -> Figures:
         """The share of a core that the nodes and this process use, in percent."""
-        nodes, own = self.cpu_s(), time.process_time()
-        await asyncio.sleep(_IDLE_S)
-        return (self.cpu_s() - nodes) / _IDLE_S * 100, (time.process_time() - own) / _IDLE_S * 100
+        nodes, own, idle_s = self.cpu_s(), time.process_time(), 10 * self._seconds
+        await asyncio.sleep(idle_s)
+        used_s = {"nodes_percent": self.cpu_s() - nodes, "client_percent": time.process_time() - own}
+        return {name: 100 * cpu_s / idle_s for name, cpu_s in used_s.items()}
 
-    async def begin(self, prefix: bytes) -> Changefeed:
-        feed = Changefeed(DOCUMENTS, prefix=prefix, keep_s=3_600, after=None, times=True)
-        await self._client.ask(feed.start_request())
-        return feed
+    async def watch_all(self) -> list[asyncio.Task[None]]:
+        """Start a watcher of an idle collection in each followed tenant."""
 
-    async def watch(self, feed: Changefeed) -> None:
-        while True:
-            await self._client.ask(feed.next_request(), timeout_s=30)
+        async def watch(feed: Changefeed) -> None:
+            while True:
+                await self._client.ask(feed.next_request(), timeout_s=30)
 
-
-async def _rate(insert: Callable[[int], Awaitable[None]]) -> float:
-    began, numbers = time.monotonic(), count()
-
-    async def write() -> None:
-        while time.monotonic() < began + _ROUND_S:
-            await insert(next(numbers))
-
-    await asyncio.gather(*[write() for _ in range(_WRITERS)])
-    return next(numbers) / (time.monotonic() - began)
-
-
-async def _compare(what: str, first: Callable[[], Awaitable[float]], second: Callable[[], Awaitable[float]]) -> None:
-    pairs = [(await first(), await second()) for _ in range(_ROUNDS)]
-    one, other = median([one for one, _ in pairs]), median([other for _, other in pairs])
-    sys.stdout.write(f"{what}: {one:,.0f} and {other:,.0f}; {other / one:.2f}\n")
-
-
-async def _measure(cluster: Cluster) -> None:
-    async with await zkv.connect_async(cluster.address, timeout_s=30) as client:
-        border = max(apps.digits_of(_FOLLOWED), apps.digits_of(_UNFOLLOWED))[:1]
-        await client.create_table(DOCUMENTS, "range", splits=[border], delimiter="/")
-        trial = _Trial(cluster, client)
-        without = await trial.idle_cost()
-        feeds = await asyncio.gather(*[trial.begin(_collection(_FOLLOWED, one, 2)) for one in range(_TENANTS)])
-        watchers = [asyncio.create_task(trial.watch(feed)) for feed in feeds]
+        prefixes = [_collection(_FOLLOWED, tenant, 2) for tenant in range(_TENANTS)]
+        feeds = [Changefeed(DOCUMENTS, prefix=prefix, keep_s=3_600, after=None, times=True) for prefix in prefixes]
+        await asyncio.gather(*[self._client.ask(feed.start_request()) for feed in feeds])
+        watchers = [asyncio.create_task(watch(feed)) for feed in feeds]
         await asyncio.sleep(2)
-        idle = await trial.idle_cost()
-        for who, before, after in zip(("nodes", "client"), without, idle, strict=True):
-            sys.stdout.write(
-                f"% of a core in the {who}, without and with 1,000 idle watchers: {before:.1f} and {after:.1f}\n"
-            )
-        await asyncio.gather(*map(trial.declare, (_UNFOLLOWED, _FOLLOWED)))
-        for what, rate in (("models", trial.typed_rate), ("raw rows", trial.raw_rate)):
-            rates = [partial(rate, app) for app in (_UNFOLLOWED, _FOLLOWED)]
-            await _compare(f"inserts of {what} a second, in a shard without and with these watchers", *rates)
-        costs = [partial(trial.write_cost, app) for app in (_UNFOLLOWED, _FOLLOWED)]
-        await _compare("microseconds of the nodes for an insert, in the same two shards", *costs)
-        for watcher in watchers:
-            watcher.cancel()
-        for kind in ("refresh", "watcher"):
-            costs = [partial(trial.read_cost, kind, neighbours) for neighbours in (0, _TENANTS)]
-            await _compare(f"microseconds of the nodes for a {kind}, alone and beside 1,000 busy tenants", *costs)
+        return watchers
 
 
-def main() -> None:
-    """Print the figures."""
-    with Cluster(nodes=3) as cluster:
-        asyncio.run(_measure(cluster))
+@benchmark
+def measure(bench: Bench, rounds: int = 7, seconds: Annotated[float, "of each turn of writers"] = 1) -> None:
+    """Compare the costs with and without watchers and busy neighbours."""
+    cluster, run = bench.cluster(), bench.enter(asyncio.Runner()).run
+    client = run(zkv.connect_async(cluster.address, timeout_s=30))
+    bench.stack.callback(lambda: run(client.close()))
+    border = max(apps.digits_of(_FOLLOWED), apps.digits_of(_UNFOLLOWED))[:1]
+    run(client.create_table(DOCUMENTS, "range", splits=[border], delimiter="/"))
+    trial, shards = _Trial(cluster, client, seconds), {"unwatched": _UNFOLLOWED, "watched": _FOLLOWED}
 
+    def compare(row: str, unit: str, cost: Callable[[Any], Coroutine[Any, Any, float]], sides: dict[str, Any]) -> None:
+        turns = {side: partial(lambda one: {unit: run(cost(one))}, one) for side, one in sides.items()}
+        bench.compare(row, turns, rounds)
 
-if __name__ == "__main__":
-    main()
+    bench.record("at rest", run(trial.idle_cost()), "unwatched")
+    watchers = run(trial.watch_all())
+    bench.record("at rest", run(trial.idle_cost()), "watched")
+    for app in shards.values():
+        run(trial.declare(app))
+    compare("inserts of models", "per_s", trial.typed_rate, shards)
+    compare("inserts of raw rows", "per_s", trial.raw_rate, shards)
+    compare("an insert", "nodes_us", trial.write_cost, shards)
+    for watcher in watchers:
+        watcher.cancel()
+    for kind in ("refresh", "watcher"):
+        compare(f"a {kind}", "nodes_us", partial(trial.read_cost, kind), {"alone": 0, "beside busy tenants": _TENANTS})

@@ -6,8 +6,8 @@ It times each operation in a simulated cluster whose hosts are all equally far a
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable
-from statistics import median
 
+from tools.harness.results import quantile
 from zkv import AsyncTransaction
 from zkv.client.aio import AsyncClient
 from zkv.lab.links import HostLink
@@ -106,7 +106,7 @@ async def _measure(driver: Driver) -> dict[str, int]:
             began_s = now_s()
             await operation()
             times_s.append(now_s() - began_s)
-        counts[name] = round(median(times_s) * 1_000 / _ROUND_TRIP_MS)
+        counts[name] = round(quantile(times_s, 0.5) * 1_000 / _ROUND_TRIP_MS)
     return counts
 
 

@@ -1,63 +1,63 @@
-"""Each benchmark of `tools/growth` runs at a small size, and meets its targets except those of speed and memory."""
+"""Each benchmark runs at a small size, and meets its criteria except those of speed and memory."""
 
-import re
-import subprocess
+import shutil
 import sys
 from pathlib import Path
 
 import pytest
 
-from tests.differential import real_servers
+from tests.bench.benchmarks import BENCHMARKS, figures_of
 from zkv.lab.bench.peers.zkv_builds import is_compiled
 
-ROOT = Path(__file__).parents[2]
-# For each benchmark: its arguments, and the targets that mean nothing at this size or on a busy machine.
+# For each benchmark: its arguments, and the criteria that mean nothing at this size or on a busy machine.
 SMALL = {
-    "backup": ("--rows 5000", ""),
-    "block_chaos": ("--mb 20 --seeds 1", ""),
-    "block_costs": ("--mb 10", ""),
-    "hit_rate": ("redis-server --keys 10000", ""),
-    "invoicing": ("DIRECTORY --kills 6 --invoices 40", ""),
-    "large_collections": ("--elements 10000 --commands 20", "."),
-    "large_transaction": ("--puts 5000", r"\d m?s\b"),
-    "large_value": ("--mib 8", r"\d ms\b"),
-    "life": ("DIRECTORY --rows 20000 --scale 0.05", ""),
-    "many_tenants": ("rest memory --tenants 100 --after 0 --seconds 1", " over "),
-    "memory": ("--minutes 0.1", "growth"),
-    "migration": ("--documents 5000", ""),
-    "million_documents": ("mongod . --documents 2500 --baseline 1250", " over "),
-    "pipelines": ("--mb 5", ""),
-    "quota": ("--quota-mb 20 --written-mb 40", "size"),
-    "redis_import": ("redis-server --keys 10000", ""),
-    "reports": ("--documents 8000", ""),
-    "rolling_upgrade": ("--mb 20 --missed-mb 2", ""),
-    "shop": ("DIRECTORY --rounds 5 --round-s 4 --orders 40", "growth"),
-    "tenant_expiry": ("--tenants 50 --idle 2", "growth"),
-    "tenant_migration": ("--tenants 200", "CPU time"),
-    "tenant_spread": ("--nodes 6 --haste 8", "busiest|last change"),
-    "ttl_keys": ("--keys 20000", "rate of writes|memory|before their expiry"),
+    "application.pages": ("--stores zkv --invoices 200 --rounds 1", ""),
+    "application.reports": ("--stores zkv --large 500 --small-tenants 4 --rounds 1 --shards 1 2", ""),
+    "bulk_rows": ("--rows 2000 --rounds 1", ""),
+    "followed_shard": ("--rounds 1 --seconds 0.1", ""),
+    "growth.block_chaos": ("--mb 20 --seeds 1", ""),
+    "growth.hit_rate": ("--keys 10000", ""),
+    "growth.invoicing": ("DIRECTORY --kills 6 --invoices 40", ""),
+    "growth.large_collections": ("--elements 10000 --commands 20", "large over small"),
+    "growth.large_transaction": ("--puts 5000", "percentile"),
+    "growth.large_value": ("--mib 8", "percentile"),
+    "growth.life": ("DIRECTORY --rows 20000 --scale 0.05", ""),
+    "growth.many_tenants": ("rest expiry memory --tenants 100 --after 0 --seconds 1", " over "),
+    "growth.memory": ("--minutes 0.1", "growth"),
+    "growth.migration": ("--tenants 200", "CPU time"),
+    "growth.million_documents": ("--documents 2500 --baseline 1250", " over "),
+    "growth.pipelines": ("--mb 5", ""),
+    "growth.quota": ("--quota-mb 20 --written-mb 40", "size"),
+    "growth.redis_import": ("--keys 10000", ""),
+    "growth.reports": ("--documents 8000", ""),
+    "growth.rolling_upgrade": ("--mb 20 --missed-mb 2", ""),
+    "growth.shop": ("DIRECTORY --rounds 5 --round-s 4 --orders 40", "growth"),
+    "growth.tenant_spread": ("--nodes 6 --haste 8", "busiest|last change"),
+    "growth.ttl_keys": ("--keys 20000", "rate of writes|memory|before their expiry"),
+    "tally_delays": ("--rows 50 --seconds 0.1 --rounds 1", ""),
 }
+PROGRAMS = {
+    "growth.hit_rate": "redis-server",
+    "growth.redis_import": "redis-server",
+    "growth.million_documents": "mongod",
+}
+WITH_OWN_TESTS = {"application", "application.oltp", "costs", "scaling", "survey"}
 
 
 def test_each_benchmark_has_a_small_size() -> None:
-    assert {path.stem for path in (ROOT / "tools/growth").glob("*.py") if "def main(" in path.read_text()} == set(SMALL)
+    assert {name.removeprefix("tools.") for name in BENCHMARKS} == {*SMALL, *WITH_OWN_TESTS}
 
 
 @pytest.mark.release
 @pytest.mark.cluster
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
-@pytest.mark.parametrize("name", SMALL)
-def test_benchmark_runs(name: str, tmp_path: Path) -> None:
-    words, ignored = SMALL[name]
+@pytest.mark.parametrize(
+    ("name", "case"), [*SMALL.items(), ("growth.reports", ("--tenants 20", ""))], ids=[*SMALL, "tenants"]
+)
+def test_benchmark_runs(name: str, case: tuple[str, str], tmp_path: Path) -> None:
+    words, ignored = case
     if "--haste" in words and is_compiled():
         pytest.skip("needs the interpreted build")
-    first, *others = words.split()
-    if first in real_servers.VARIABLES:
-        first = real_servers.find(first) or pytest.skip(real_servers.missing(first))
-    command = [sys.executable, "-m", f"tools.growth.{name}", tmp_path if first == "DIRECTORY" else first, *others]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    missed = re.findall(r"MISSED +(.*)", done.stdout)
-    assert "Traceback" not in done.stderr, done.stderr
-    relevant = [target for target in missed if not (ignored and re.search(ignored, target))]
-    assert relevant == [], done.stdout + done.stderr
-    assert done.returncode == bool(missed), done.stdout + done.stderr
+    if name in PROGRAMS and not shutil.which(PROGRAMS[name]):
+        pytest.skip(f"needs {PROGRAMS[name]} on the PATH")
+    figures_of(f"tools.{name} {words.replace('DIRECTORY', str(tmp_path))}", ignored)

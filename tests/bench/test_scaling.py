@@ -28,12 +28,13 @@ def round_of(speed: float, **changed: float) -> Round:
 
 
 def lines_of(*rounds: Round) -> list[str]:
-    return tables({"orders": [*rounds], "tenant_orders": [*rounds]}, [3, 12]).splitlines()
+    found = tables({"orders": [*rounds], "tenant_orders": [*rounds]}, [3, 12])
+    return [f"| {' | '.join(row)} |" for table in found for row in table]
 
 
 def test_gains_compare_the_turns_of_one_round() -> None:
     lines = lines_of(round_of(1), round_of(10), round_of(20))
-    assert lines[2:4] == [
+    assert lines[1:3] == [
         "| orders without tenants | 1,000 | 1,500 | 1.50 | 1.00 |",
         "| orders of 1,000 tenants | 900 | 3,000 | 3.33 | 2.00 |",
     ]
@@ -44,7 +45,7 @@ def test_gains_compare_the_turns_of_one_round() -> None:
 def test_a_figure_is_refused_unless_the_nodes_were_the_limit_in_most_rounds(limit: dict[str, float]) -> None:
     limited = round_of(1, **limit)
     assert (
-        lines_of(limited, limited, round_of(1))[3] == "| orders of 1,000 tenants | 90 | refused | refused | refused |"
+        lines_of(limited, limited, round_of(1))[2] == "| orders of 1,000 tenants | 90 | refused | refused | refused |"
     )
     assert lines_of(limited, round_of(1), round_of(1)) == lines_of(round_of(1))
 
@@ -74,4 +75,5 @@ def test_each_load_runs() -> None:
     command, root = [sys.executable, *words.split()], Path(__file__).parents[2]
     printed = subprocess.run(command, cwd=root, text=True, stdout=subprocess.PIPE, check=False).stdout
     assert [load.title for load in LOADS.values() if f"| {load.title} |" not in printed] == []
-    assert printed.endswith("|\n"), "no failure follows the tables; a busy machine may refuse their figures"
+    missed = [line for line in printed.splitlines() if "MISSED" in line and "refused figures" not in line]
+    assert missed == [], "only a busy machine may refuse figures"

@@ -5,8 +5,6 @@ from abc import ABC, abstractmethod
 from contextlib import AsyncExitStack
 from typing import Any, ClassVar, Final
 
-from tools.application.store import Store
-
 WORKER_LOADS: Final = ("drain", "delay", "shop")
 DOCUMENT_LOADS: Final = ("insert", "find", "page", "update")
 CALLER_LOADS: Final = ("enqueue", "order", "hit", "miss", *DOCUMENT_LOADS)
@@ -34,7 +32,7 @@ class Driver(ABC):
     The method of a load takes the serial number of its call. If the library `is_blocking`, each caller gets a thread.
     """
 
-    store: ClassVar[type[Store]]
+    store: ClassVar[str]
     loads: ClassVar[tuple[str, ...]] = LOADS
     is_blocking: ClassVar[bool] = False
 

@@ -3,21 +3,18 @@
 import asyncio
 import os
 import struct
-import subprocess
 import sys
-import tempfile
 import time
-from contextlib import AsyncExitStack, suppress
 from functools import cache
-from pathlib import Path
 from typing import Final, TypedDict
+
+from tools.harness import Bench
 
 ADDRESS_VARIABLE: Final = "APPLICATION_ADDRESS"
 NAME_VARIABLE: Final = "APPLICATION_NAME"
 _LOG_VARIABLE: Final = "APPLICATION_JOB_LOG"
 _RECORD: Final = struct.Struct("qd")
 _STUCK_S: Final = 60
-_STOP_S: Final = 10
 
 
 class Job(TypedDict):
@@ -43,18 +40,13 @@ def _open_log() -> int:
 
 
 class Workers:
-    """Runs `count` Python processes with these arguments until the stack ends. `address` and `name` are a driver's."""
+    """Runs `count` Python processes with these arguments. `address` and `name` are a driver's."""
 
-    def __init__(self, stack: AsyncExitStack, arguments: list[str], count: int, address: str, name: str) -> None:
-        self._log = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="zkv-application-")), "jobs")
+    def __init__(self, bench: Bench, arguments: list[str], count: int, address: str, name: str) -> None:
+        self._log = bench.directory() / "jobs"
         self._log.touch()
-        environment = os.environ | {_LOG_VARIABLE: str(self._log), ADDRESS_VARIABLE: address, NAME_VARIABLE: name}
-        self._processes: list[subprocess.Popen[bytes]] = []
-        stack.callback(self._stop)
-        for _ in range(count):
-            command = [sys.executable, *arguments]
-            self._processes.append(subprocess.Popen(command, env=environment, stdout=sys.stderr))
-        self.pids = [process.pid for process in self._processes]
+        variables = {_LOG_VARIABLE: str(self._log), ADDRESS_VARIABLE: address, NAME_VARIABLE: name}
+        self._processes = [bench.python(*arguments, env=variables, stdout=sys.stderr) for _ in range(count)]
 
     @property
     def started(self) -> int:
@@ -73,11 +65,3 @@ class Workers:
         numbers, delays_s = zip(*_RECORD.iter_unpack(self._log.read_bytes()), strict=True)
         assert sorted(numbers) == [*range(jobs)], "a job was lost, or ran twice"
         return delays_s
-
-    def _stop(self) -> None:
-        for process in self._processes:
-            process.terminate()
-            with suppress(subprocess.TimeoutExpired):
-                process.wait(_STOP_S)
-            process.kill()
-            process.wait()

@@ -3,16 +3,19 @@
 import asyncio
 import itertools
 import math
-import time
-from collections.abc import Awaitable, Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
-from statistics import median
 from typing import Final, NamedTuple
+
+import uvloop
 
 from tools.application.driver import DOCUMENT_LOADS, PAGE, STORED, USERS, Driver, order_of, text_of
 from tools.application.jobs import Workers
-from tools.application.store import Meter, Statistics, Store
+from tools.application.meter import Meter, count_two_phases, settle
+from tools.harness import Bench, Figures
+from tools.harness.loads import run_callers
+from tools.harness.results import latencies
+from tools.harness.stores import Store
 
 _CACHED: Final = 200  # texts before a load
 _FILLERS: Final = 32  # callers that prepare data
@@ -49,38 +52,40 @@ class _Callers:
 
     async def run(self, *, seconds: float = math.inf, calls: int = 2**62) -> int:
         """Call until one of the limits is reached, and return the number of these calls."""
-        numbers, end_s = iter(range(self.count, self.count + calls)), time.monotonic() + seconds
-        callers = [self._call(numbers, end_s) for _ in range(self._callers)]
-        if self._is_blocking:
-            with ThreadPoolExecutor(self._callers) as pool:
-                count = sum(pool.map(asyncio.run, callers))
-        else:
-            count = sum(await asyncio.gather(*callers))
+        numbers = range(self.count, self.count + calls)
+        count = await run_callers(self._callers, self._call, numbers, seconds=seconds, in_threads=self._is_blocking)
         self.count += count
         return count
 
-    async def _call(self, numbers: Iterable[int], end_s: float) -> int:
-        count = 0
-        for number in numbers:
-            result = await self._operation(number)
-            count += 1
-            if number % _SAMPLE == 0:
-                self.sampled[number] = result
-            if time.monotonic() >= end_s:
-                break
-        return count
+    async def _call(self, number: int) -> None:
+        result = await self._operation(number)
+        if number % _SAMPLE == 0:
+            self.sampled[number] = result
 
 
-async def measure(kind: type[Driver], store: Store, plan: Plan) -> Statistics:
-    """Run the load once, on new data."""
-    driver = kind(store.address, f"run{next(_runs)}")
+class Side:
+    """The process that has the servers and the callers of one store."""
+
+    def __init__(self, bench: Bench, name: str) -> None:
+        self._store = store = Store(bench, name)
+        self._address = store.address
+        if store.is_zkv:
+            store.client.status()  # the client must outlast the scope of one measurement
+            count_two_phases(bench.stack)
+
+    def measure(self, kind: type[Driver], plan: Plan) -> Figures:
+        """Run the load once, on new data."""
+        with self._store.bench.scope():
+            return uvloop.run(_measure(kind(self._address, f"run{next(_runs)}"), self._store, plan))
+
+
+async def _measure(driver: Driver, store: Store, plan: Plan) -> Figures:
+    def start_workers() -> Workers:
+        arguments = driver.worker(plan.callers // plan.workers)
+        return Workers(store.bench, arguments, plan.workers, driver.address, driver.name)
+
     async with AsyncExitStack() as stack:
         await driver.open(stack)
-
-        def start_workers() -> Workers:
-            arguments = driver.worker(plan.callers // plan.workers)
-            return Workers(stack, arguments, plan.workers, driver.address, driver.name)
-
         if with_workers := {"drain": _drain, "delay": _delay, "shop": _shop}.get(plan.load):
             statistics = await with_workers(driver, store, plan, start_workers)
         else:
@@ -91,7 +96,7 @@ async def measure(kind: type[Driver], store: Store, plan: Plan) -> Statistics:
     return statistics
 
 
-async def _calls(driver: Driver, store: Store, plan: Plan) -> Statistics:
+async def _calls(driver: Driver, store: Store, plan: Plan) -> Figures:
     if plan.load in ("order", *DOCUMENT_LOADS):
         await driver.fill()
     if plan.load in ("order", "hit"):
@@ -104,7 +109,7 @@ async def _calls(driver: Driver, store: Store, plan: Plan) -> Statistics:
     operation = {"hit": hit, "miss": driver.cached}.get(plan.load) or getattr(driver, plan.load)
     callers = _Callers(driver, operation, plan.callers)
     await callers.run(calls=10 * plan.callers)
-    store.settle()
+    settle(store)
     await callers.run(seconds=plan.warmup_s)
     meter = Meter(store)
     statistics = meter.per_operation(await callers.run(seconds=plan.seconds))
@@ -125,13 +130,13 @@ async def _check(driver: Driver, load: str, callers: _Callers) -> None:
         assert await driver.jobs() == count, "a wrong number of jobs is stored"
 
 
-async def _drain(driver: Driver, store: Store, plan: Plan, start_workers: Callable[[], Workers]) -> Statistics:
+async def _drain(driver: Driver, store: Store, plan: Plan, start_workers: Callable[[], Workers]) -> Figures:
     await _Callers(driver, driver.enqueue, _FILLERS).run(calls=plan.jobs)
     await driver.analyze()
-    store.settle()
+    settle(store)
     workers = start_workers()
     await workers.wait_for(plan.jobs // 10)
-    meter, first = Meter(store, workers.pids), workers.started
+    meter, first = Meter(store), workers.started
     assert first < plan.jobs, "all jobs have run before the measurement; raise --jobs"
     await workers.wait_for(plan.jobs)
     statistics = meter.per_operation(plan.jobs - first)
@@ -139,7 +144,7 @@ async def _drain(driver: Driver, store: Store, plan: Plan, start_workers: Callab
     return statistics
 
 
-async def _delay(driver: Driver, store: Store, plan: Plan, start_workers: Callable[[], Workers]) -> Statistics:
+async def _delay(driver: Driver, store: Store, plan: Plan, start_workers: Callable[[], Workers]) -> Figures:
     async def enqueue(number: int) -> None:
         await asyncio.sleep(0.05)  # the worker becomes idle
         await driver.enqueue(number)
@@ -147,29 +152,29 @@ async def _delay(driver: Driver, store: Store, plan: Plan, start_workers: Callab
     workers, caller = start_workers(), _Callers(driver, enqueue, 1)
     first = await caller.run(calls=10)
     await workers.wait_for(first)
-    store.settle()
+    settle(store)
     await caller.run(seconds=plan.seconds)
     return await _finish(driver, workers, caller.count, first)
 
 
-async def _shop(driver: Driver, store: Store, plan: Plan, start_workers: Callable[[], Workers]) -> Statistics:
+async def _shop(driver: Driver, store: Store, plan: Plan, start_workers: Callable[[], Workers]) -> Figures:
     await driver.fill()
     await driver.analyze()
     workers, callers = start_workers(), _Callers(driver, driver.order, plan.callers)
     first = await callers.run(seconds=plan.warmup_s)
     await workers.wait_for(first)
-    store.settle()
-    meter = Meter(store, workers.pids)
+    settle(store)
+    meter = Meter(store)
     count = await callers.run(seconds=plan.seconds)
     share = (workers.started - first) / count
     statistics = meter.per_operation(count) | {"jobs_per_order": share}
     return statistics | await _finish(driver, workers, callers.count, first)
 
 
-async def _finish(driver: Driver, workers: Workers, jobs: int, first: int) -> Statistics:
+async def _finish(driver: Driver, workers: Workers, jobs: int, first: int) -> Figures:
     """Wait until all jobs are acknowledged. Returns the median delay of those after the `first` ones."""
     await workers.wait_for(jobs)
     async with asyncio.timeout(30):
         while await driver.jobs():
             await asyncio.sleep(0.1)
-    return {"delay_ms": 1e3 * median(workers.delays_s(jobs)[first:])}
+    return {"delay_ms": latencies(workers.delays_s(jobs)[first:])["p50_ms"]}

@@ -1,50 +1,20 @@
 """The application on a MongoDB replica set, through pymongo."""
 
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final
+from typing import Any
 
 from pymongo import MongoClient
 from pymongo.client_session import ClientSession
 
 from tools.application.driver import CALLER_LOADS, STORED, TTL_S, CollectionDriver, order_of
 from tools.application.jobs import job_of
-from tools.application.store import HOST, Store
-from zkv.lab.bench.peers.store_process import StoreProcesses
-
-_ROLES: Final = ["PRIMARY", "SECONDARY", "SECONDARY"]
-
-
-class ReplicaSet(Store):
-    """A primary and two secondaries."""
-
-    def __init__(self, stack: ExitStack) -> None:
-        servers = stack.enter_context(StoreProcesses("mongodb", 3))
-        first, pids = servers.ports[0], []
-        for port in servers.ports:
-            directory = servers.folder / str(port)
-            directory.mkdir()
-            command = f"mongod --bind_ip {HOST} --port {port} --replSet rs --nounixsocket --dbpath"
-            pids.append(servers.start([*command.split(), str(directory)]).pid)
-        members = []
-        for place, port in enumerate(servers.ports):
-            _ask(port, "ping")
-            members.append({"_id": place, "host": f"{HOST}:{port}", "priority": int(port == first)})
-        _ask(first, "replSetInitiate", {"_id": "rs", "members": members})
-        servers.wait(lambda: [one["stateStr"] for one in _ask(first, "replSetGetStatus")["members"]] == _ROLES)
-        self.address, self.pids = f"mongodb://{HOST}:{first}/?replicaSet=rs", pids
-
-
-def _ask(port: int, command: str, value: object = 1) -> dict[str, Any]:
-    """Run a command on one server, as soon as that listens."""
-    with MongoClient[Any](HOST, port, directConnection=True) as client:
-        return client.admin.command(command, value)
 
 
 class Mongodb(CollectionDriver):
     """MongoDB with three collections. A write waits for the journals of a majority."""
 
-    store = ReplicaSet
+    store = "mongodb"
     loads = CALLER_LOADS
     is_blocking = True
 

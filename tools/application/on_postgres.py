@@ -4,12 +4,8 @@ Both packages are imported at their first use, so that the other drivers run wit
 """
 
 import json
-import os
-import shutil
-import signal
-import subprocess
 import sys
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import Any, Final
 
@@ -17,8 +13,6 @@ import uvloop
 
 from tools.application.driver import PAGE, STORED, TTL_S, USERS, Driver, order_of
 from tools.application.jobs import job_of, run_job
-from tools.application.store import HOST, Store
-from zkv.lab.bench.peers.store_process import StoreProcesses
 
 _CONNECTIONS: Final = 32
 _TABLES: Final = """
@@ -34,43 +28,10 @@ _CACHE: Final = f"""
     ON CONFLICT (id) DO UPDATE SET text = $2, until = excluded.until"""
 
 
-class WithStandbys(Store):
-    """A primary and two standbys. A commit waits until one standby has flushed it."""
-
-    def __init__(self, stack: ExitStack) -> None:
-        self._servers = servers = stack.enter_context(StoreProcesses("postgres", 3))
-        self._user = "nobody" if os.getuid() == 0 else None  # PostgreSQL refuses to run as root
-        if self._user:
-            shutil.chown(servers.folder, self._user)
-        first, *others = servers.ports
-        self.address = f"postgresql://bench@{HOST}:{first}/postgres"
-        self._run(f"initdb -D {first} -U bench -A trust -E UTF8 --no-sync")
-        pids = [self._serve(stack, first, "-c", "synchronous_standby_names=ANY 1 (*)")]
-        servers.wait(lambda: bool(self._query("SELECT 1")))
-        for port in others:
-            self._run(f"pg_basebackup -d {self.address} -D {port} -R -c fast --no-sync")
-            pids.append(self._serve(stack, port))
-        servers.wait(lambda: self._query("TABLE pg_stat_replication").count("quorum") == len(others))
-        self.pids = pids
-
-    def _run(self, line: str) -> None:
-        subprocess.run(line.split(), cwd=self._servers.folder, user=self._user, stdout=subprocess.DEVNULL, check=True)
-
-    def _query(self, query: str) -> str:
-        return subprocess.run(["psql", self.address, "-c", query], capture_output=True, text=True, check=False).stdout
-
-    def _serve(self, stack: ExitStack, port: int, *options: str) -> int:
-        command = f"postgres -h {HOST} -p {port} -c unix_socket_directories= -D".split()
-        process = self._servers.start([*command, str(self._servers.folder / str(port)), *options], user=self._user)
-        stack.callback(process.wait)
-        stack.callback(process.send_signal, signal.SIGQUIT)  # a killed server would leave its shared memory
-        return process.pid
-
-
 class Postgres(Driver):
     """PostgreSQL with JSONB and PgQueuer, whose worker claims as many jobs at once as it has slots."""
 
-    store = WithStandbys
+    store = "postgres"
 
     async def open(self, stack: AsyncExitStack) -> None:
         import asyncpg

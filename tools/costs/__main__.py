@@ -9,11 +9,12 @@ The roles are an asyncio client, a gateway, three nodes and a coordinator. The n
 log entries of all shards. The counts do not depend on the speed or the load of the machine.
 """
 
-import argparse
 import sys
 from collections import Counter
+from typing import Annotated
 
 from tools.costs import table
+from tools.harness import Bench, benchmark
 
 
 def print_functions(roles: dict[str, dict[str, float]], most: int) -> None:
@@ -24,29 +25,25 @@ def print_functions(roles: dict[str, dict[str, float]], most: int) -> None:
             print(f"{count:9,.0f}    {name}")
 
 
-def main() -> None:
-    """Run the command."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    action = parser.add_mutually_exclusive_group()
-    action.add_argument("--rewrite", action="store_true", help="store the counts in the table")
-    action.add_argument("--functions", metavar="LOAD", help="list the functions of a load, as the table names it")
-    parser.add_argument("--most", type=int, default=20, help="functions in the list of each role (default: 20)")
-    options = parser.parse_args()
+@benchmark
+def measure(
+    bench: Bench,
+    rewrite: Annotated[bool, "store the counts in the table"] = False,
+    functions: Annotated[str, "list the functions of this load, as the table names it"] = "",
+    most: Annotated[int, "functions in the list of each role"] = 20,
+) -> None:
+    """Count the bytecodes of all loads."""
     if obstacle := table.obstacle():
         sys.exit(obstacle)
     profiles = table.measure()
-    if options.functions is not None:
-        if options.functions not in profiles:
-            parser.error(f"the loads are {', '.join(map(repr, profiles))}")
-        print_functions(profiles[options.functions], options.most)
+    if functions:
+        if functions not in profiles:
+            sys.exit(f"the loads are {', '.join(map(repr, profiles))}")
+        print_functions(profiles[functions], most)
         return
     measured = table.totals(profiles)
     print(table.formatted(measured), end="")
-    if options.rewrite:
+    if rewrite:
         table.PATH.write_text(table.formatted(measured))
-    elif objections := table.objections(table.parsed(table.PATH.read_text()), measured):
-        sys.exit(objections)
-
-
-if __name__ == "__main__":
-    main()
+    else:
+        bench.none("risen counts", table.objections(table.parsed(table.PATH.read_text()), measured).splitlines())

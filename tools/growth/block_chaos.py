@@ -1,29 +1,27 @@
-"""Restores and joins on RocksDB lose no row under faults: `python -m tools.growth.block_chaos`. Linux only.
+"""Restores and joins on RocksDB lose no row under faults: `python -m tools.growth.block_chaos`.
 
 Each round restores a backup with TTLs, large values and Redis keys into a new cluster, which a fourth node then joins.
 Meanwhile nodes are killed, leaders are paused, disks are full, and bits flip in the files of one node. After each of
 the two steps, all rows are compared and `zkv verify` must pass. The disks are in memory, in a private mount namespace.
 """
 
-import argparse
 import os
 import shutil
-import subprocess
 import sys
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from random import Random
+from typing import Annotated
 
 import redis
 
 import zkv
-from tools.criteria import report
-from tools.growth.block_costs import value_of, wait_for_join
-from tools.growth.driving import command_line, repeating
+from tools.growth import life
+from tools.harness import Bench, benchmark
+from tools.harness.loads import repeating
 from zkv.lab.chaos import isolation
 from zkv.testing import Cluster
 from zkv.testing.cluster import Place
@@ -32,14 +30,15 @@ _NODES = ("node1", "node2", "node3", "node4")
 _DISK = "size=17g"  # a smaller disk gets no ingested files
 _TTL_S = 86_400
 _LARGE = {b"large%d" % number: Random(number).randbytes(3_000_000) for number in range(2)}
-_FIELDS = {b"%d" % number: value_of(number, 100) for number in range(3_000)}
+_FIELDS = {b"%d" % number: life.value(number)[-100:] for number in range(3_000)}
 _FAULT_S = 2
 _ATTEMPTS = 10
 _REPLACE = ("--replace", "--yes")
+_PATIENT = ("--timeout", 120)
 
 
 def _batch(number: int) -> dict[bytes, bytes]:
-    return {b"%d" % row: value_of(row, 1_000) for row in range(1_000 * number, 1_000 * (number + 1))}
+    return {b"%d" % row: life.value(row) for row in range(1_000 * number, 1_000 * (number + 1))}
 
 
 def _fill(cluster: Cluster, client: zkv.Client, mb: int) -> None:
@@ -124,77 +123,58 @@ def _disks(home: Path) -> Iterator[dict[str, Place]]:
         yield {node: Place(folder=home / node / "data") for node in _NODES}
 
 
-def _succeeds(cluster: Cluster, *words: object) -> bool:
-    return subprocess.run(command_line(cluster, *words, "--timeout", 120), check=False).returncode == 0
-
-
-def _restores(cluster: Cluster, backup: Path, options: Sequence[str]) -> bool:
+def _restores(bench: Bench, cluster: Cluster, backup: Path, options: Sequence[str]) -> bool:
     """Whether the restore succeeds. A full disk beside a lagging node can stop it, and it is then repeated."""
     for _ in range(_ATTEMPTS):
-        words = command_line(cluster, "restore", backup, *options, "--timeout", 120)
-        ended = subprocess.run(words, stderr=subprocess.PIPE, text=True, check=False)
-        print(ended.stderr, end="", flush=True)
-        if ended.returncode == 0 or "disk full" not in ended.stderr:
-            return ended.returncode == 0
+        ended = bench.run(cluster, "restore", backup, *options, *_PATIENT, check=False)
+        bench.log(ended.messages)
+        if ended.code == 0 or "disk full" not in ended.messages:
+            return ended.code == 0
         options = _REPLACE
     return False
 
 
-def _verifies(cluster: Cluster) -> bool:
+def _verifies(bench: Bench, cluster: Cluster) -> bool:
     """Whether `zkv verify` passes. It is repeated, because its reads can find a flipped bit, which begins a repair."""
     for _ in range(_ATTEMPTS):
         cluster.wait_until_whole(within_s=180)
-        if _succeeds(cluster, "verify"):
+        if bench.run(cluster, "verify", *_PATIENT, check=False).code == 0:
             return True
     return False
 
 
-def run_round(backup: Path, mb: int, seed: int) -> dict[str, bool]:
-    """Restore and join under faults, and return the results. An even seed restores into staged tables."""
-    results: dict[str, bool] = {}
+def _run_round(bench: Bench, backup: Path, mb: int, seed: int) -> None:
+    """Restore and join under faults. An even seed restores into staged tables."""
     rng, engines = Random(seed), {node: ["--engine", "rocksdb"] for node in _NODES}
+    cluster = bench.cluster(options=engines, places=bench.enter(_disks(backup.parent)))
+    client = bench.client(cluster, 120)
 
     def check(name: str, nodes: tuple[str, ...], work: Callable[[], object]) -> None:
-        faults = Faults(cluster, nodes, rng)
+        faults, title = Faults(cluster, nodes, rng), f"seed {seed}, {name}"
         with repeating(faults.step, _FAULT_S):
-            has_ended = bool(work())
-        title = f"seed {seed}, {name}"
-        print(title, dict(faults.counts), flush=True)
-        results[f"{title}: it has ended, and no process has died"] = has_ended and not cluster.died()
+            has_ended = work()
+        bench.holds(f"{title}: it has ended under {dict(faults.counts)}", has_ended)
+        bench.none(f"{title}: processes that have died", cluster.died())
         cluster.wait_until_whole(within_s=180)
-        results[f"{title}: no row is lost or wrong"] = _has_all_rows(cluster, client, mb)
-        results[f"{title}: `zkv verify` passes"] = _verifies(cluster)
+        bench.holds(f"{title}: no row is lost or wrong", _has_all_rows(cluster, client, mb))
+        bench.holds(f"{title}: `zkv verify` passes", _verifies(bench, cluster))
 
-    with (
-        _disks(backup.parent) as places,
-        Cluster(options=engines, places=places) as cluster,
-        cluster.client(timeout_s=120) as client,
-    ):
-        check("restore", _NODES[:3], lambda: _restores(cluster, backup, () if seed % 2 else _REPLACE))
-        cluster.start("node4")
-        check("join", _NODES, lambda: wait_for_join(cluster, client, 0.5))
-    return results
+    check("restore", _NODES[:3], lambda: _restores(bench, cluster, backup, () if seed % 2 else _REPLACE))
+    cluster.start("node4")
+    check("join", _NODES, lambda: life.wait_for_join(client, 1 / 6))
 
 
-def main() -> int:
-    """Run the rounds. The exit code says whether all targets are met."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--mb", type=int, default=200)
-    parser.add_argument("--seeds", type=int, nargs="+", default=[1, 2], help="one for each round")
-    options = parser.parse_args()
+@benchmark
+def measure(bench: Bench, mb: int = 200, seeds: Annotated[Sequence[int], "one for each round"] = (1, 2)) -> None:
+    """Make the backup, and run the rounds."""
     if reason := isolation.enter():
-        parser.error(reason)
-    results: dict[str, bool] = {}
-    with tempfile.TemporaryDirectory() as directory:
-        backup = Path(directory, "backup.zkv")
-        with Cluster(nodes=3) as cluster, cluster.client(timeout_s=120) as client:
-            _fill(cluster, client, options.mb)
-            assert _has_all_rows(cluster, client, options.mb)
-            assert _succeeds(cluster, "backup", backup)
-        for seed in options.seeds:
-            results |= run_round(backup, options.mb, seed)
-    return report(results)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+        sys.exit(reason)
+    backup = bench.directory() / "backup.zkv"
+    with bench.scope():
+        client = bench.client(cluster := bench.cluster(), 120)
+        _fill(cluster, client, mb)
+        assert _has_all_rows(cluster, client, mb)
+        bench.run(cluster, "backup", backup, *_PATIENT)
+    for seed in seeds:
+        with bench.scope():
+            _run_round(bench, backup, mb, seed)

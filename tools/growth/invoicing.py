@@ -5,17 +5,16 @@ All tenants use the same ids. No total may miss an acknowledged invoice. After t
 own invoices, with numbers that have no gap, and one mail for each.
 """
 
-import argparse
-import sys
 from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle, islice
 from pathlib import Path
+from typing import Annotated
 
 import zkv
 from tests.cluster.waits import wait_until
 from tests.examples.running_invoicing import CENTS, SOURCE, Invoicing
-from tools.criteria import report
+from tools.harness import Bench, benchmark
 from zkv.local.health import unhealthy_reason
 
 _VICTIMS = ("node1", "web", "worker", "node2", "runner", "node3")
@@ -54,29 +53,25 @@ class Rounds:
         assert self._service.ask(tenant, "GET", "/total") >= acknowledged * CENTS, "the total is stale"
 
 
-def main() -> int:
-    """Run the rounds, and check all tenants again. The exit code says whether all targets are met."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("directory", type=lambda text: Path(text).resolve())
-    parser.add_argument("--kills", type=int, default=60, help="one in each round")
-    parser.add_argument("--invoices", type=int, default=100, help="in each round")
-    options = parser.parse_args()
-    options.directory.mkdir(parents=True, exist_ok=True)
-    with (
-        Invoicing.with_cluster(options.directory, SOURCE) as service,
-        zkv.connect(service.address, timeout_s=60) as client,
-    ):
-        rounds, app = Rounds(service, client, options.invoices), client.app("invoicing")
-        for number, victim in enumerate(islice(cycle(_VICTIMS), options.kills)):
-            rounds.run(number, victim)
-            print(f"round {number + 1}, killed {victim}", flush=True)
-        wait_until(lambda: not list(app.jobs(all_tenants=True)), "no job remains", within_s=_WAIT_S)
-        for tenant, ids in rounds.issued.items():
-            service.check(client, tenant, ids)
-        has_all = list(app.tenants) == sorted(rounds.issued)
-    print(f"{options.kills * options.invoices:,} invoices; repeated requests: {dict(Counter(service.failures))}")
-    return report({f"just the {len(rounds.issued)} tenants that signed up exist": has_all})
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+@benchmark
+def measure(
+    bench: Bench,
+    directory: Path,
+    kills: Annotated[int, "one in each round"] = 60,
+    invoices: Annotated[int, "in each round"] = 100,
+) -> None:
+    """Run the rounds, and check all tenants again."""
+    directory.mkdir(parents=True, exist_ok=True)
+    service = bench.enter(Invoicing.with_cluster(directory.resolve(), SOURCE))
+    client = bench.enter(zkv.connect(service.address, timeout_s=60))
+    rounds, app = Rounds(service, client, invoices), client.app("invoicing")
+    for number, victim in enumerate(islice(cycle(_VICTIMS), kills)):
+        rounds.run(number, victim)
+        bench.log(f"round {number + 1}, killed {victim}")
+    wait_until(lambda: not list(app.jobs(all_tenants=True)), "no job remains", within_s=_WAIT_S)
+    for tenant, ids in rounds.issued.items():
+        service.check(client, tenant, ids)
+    bench.log(f"{kills * invoices:,} invoices; repeated requests: {dict(Counter(service.failures))}")
+    bench.holds(
+        f"just the {len(rounds.issued)} tenants that signed up exist", list(app.tenants) == sorted(rounds.issued)
+    )

@@ -4,31 +4,25 @@ For each command, the CPU time of the gateway and the nodes together may be at m
 Commands are sent one by one, for random members. Both sizes take turns, and the median of the turns counts.
 """
 
-import argparse
 import random
-import socket
-import sys
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from itertools import islice
-from statistics import median
-from typing import Any
+from itertools import batched
+from typing import Annotated
 
-import hiredis
+import redis
 
-from tools.criteria import Criteria
-from tools.growth.ttl_keys import connect
-from tools.growth.usage import total_cpu_s
-from zkv.lab.bench.rounds import alternating
-from zkv.testing import Cluster
+from tools.harness import Bench, Figures, benchmark
+from tools.harness.usage import (
+    total_cpu_s,
+)
 
 _SMALL = 1_000
 _RATIO_MAX = 3.0
 _FILLED_TOGETHER = 5_000
-_TURNS = 3
 _ROLES = ("node", "gateway")
 
-Words = Any  # a tuple of texts and numbers; the stubs of hiredis allow only one word
+Words = tuple[object, ...]
 
 
 def member(number: int) -> str:
@@ -50,54 +44,34 @@ COMMANDS: dict[str, Callable[[int, int], Words]] = {  # of the size and a random
 }
 
 
-def send(connection: socket.socket, commands: Sequence[Words]) -> None:
-    """Send a pipeline, and wait for its replies. Raises the first error."""
-    connection.sendall(b"".join([hiredis.pack_command(words) for words in commands]))
-    reader = hiredis.Reader()
-    for _ in commands:
-        while (reply := reader.gets()) is False:
-            reader.feed(connection.recv(1 << 16) or b"-the gateway has closed the connection\r\n")
-        if isinstance(reply, Exception):
-            raise reply
-
-
 def filling(size: int) -> Iterator[Sequence[Words]]:
     """The pipelines that make the four keys of a size."""
-    numbers = iter(range(size))
-    while some := list(islice(numbers, _FILLED_TOGETHER)):
+    for some in batched(range(size), _FILLED_TOGETHER, strict=False):
         yield [("RPUSH", f"list:{size}", *map(member, some))]
         yield [("HSET", f"hash:{size}", *[word for one in some for word in (member(one), one)])]
         yield [("ZADD", f"zset:{size}", *[word for one in some for word in (one, member(one))])]
         yield [("XADD", f"stream:{size}", one + 1, "n", one) for one in some]
 
 
-def cost_s(cluster: Cluster, connection: socket.socket, name: str, size: int, count: int) -> float:
-    """The CPU time of one command."""
-    commands = [COMMANDS[name](size, random.randrange(size)) for _ in range(count)]
-    before_s = total_cpu_s(cluster, _ROLES)
-    for words in commands:
-        send(connection, [words])
-    return (total_cpu_s(cluster, _ROLES) - before_s) / count
+@benchmark
+def measure(
+    bench: Bench, elements: int = 1_000_000, commands: Annotated[int, "in one turn"] = 300, rounds: int = 3
+) -> None:
+    """Compare both sizes for each command."""
+    cluster, sizes = bench.cluster(), {"small": _SMALL, "large": elements}
+    database = bench.enter(redis.from_url(cluster.redis_url, socket_timeout=120))
+    for batch in (one for size in sizes.values() for one in filling(size)):
+        pipeline = database.pipeline(transaction=False)
+        for words in batch:
+            pipeline.execute_command(*words)
+        pipeline.execute()
 
+    def turn(name: str, size: int) -> Figures:
+        before_s = total_cpu_s(cluster, _ROLES)
+        for _ in range(commands):
+            database.execute_command(*COMMANDS[name](size, random.randrange(size)))
+        return {"cpu_ms": 1_000 * (total_cpu_s(cluster, _ROLES) - before_s) / commands}
 
-def main() -> int:
-    """Run the benchmark. The exit code says whether all targets are met."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--elements", type=int, default=1_000_000)
-    parser.add_argument("--commands", type=int, default=300, help="of each kind and size in one turn")
-    parser.add_argument("--nodes", type=int, default=3)
-    options = parser.parse_args()
-    sizes, criteria = (_SMALL, options.elements), Criteria()
-    with Cluster(nodes=options.nodes, gateways=1) as cluster, connect(cluster, 120) as connection:
-        for pipeline in (one for size in sizes for one in filling(size)):
-            send(connection, pipeline)
-        print(f"filled in {total_cpu_s(cluster, _ROLES):.0f} s of CPU time", flush=True)
-        for name in COMMANDS:
-            small, large = (partial(cost_s, cluster, connection, name, size, options.commands) for size in sizes)
-            small_s, large_s = map(median, alternating({"small": small, "large": large}, _TURNS).values())
-            criteria.at_most(f"{name}, {large_s * 1e3:.2f} over {small_s * 1e3:.2f} ms", large_s / small_s, _RATIO_MAX)
-    return criteria.status()
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    for name in COMMANDS:
+        small, large = bench.compare(name, {side: partial(turn, name, n) for side, n in sizes.items()}, rounds).values()
+        bench.at_most(f"{name}, large over small", large["cpu_ms"] / small["cpu_ms"], _RATIO_MAX)

@@ -2,31 +2,23 @@
 
 The first write and its read must cause no election, and must not delay the gets. Then the leader's node is killed amid
 a second write, and a writer amid a third one: the key must have one whole value. Each writer and the other client are
-processes of their own. Linux only.
+processes of their own.
 """
 
-import argparse
-import multiprocessing
-import os
-import sys
 import time
-from concurrent.futures import ProcessPoolExecutor
-from multiprocessing.synchronize import Event
 from random import Random
+from typing import Annotated
 
 import zkv
-from tools.criteria import report
-from tools.growth.large_transaction import terms
-from tools.growth.usage import usage_of
-from zkv.core.client.admin import change_settings
-from zkv.testing import Cluster
+from tools.growth.bystander import beside_gets
+from tools.harness import Bench, benchmark
+from tools.harness.usage import (
+    usage_of,
+)
 
 _MIB = 1024 * 1024
 _TABLE, _KEY, _NEIGHBOUR = "files", b"value", b"value of another client"
-_P99_MS_MAX = 100
 _MEMORY_MB_MAX = 100
-_WAIT_S = 300
-_SPAWN = multiprocessing.get_context("spawn")
 
 
 def blocks_of(seed: int) -> bytes:
@@ -34,99 +26,63 @@ def blocks_of(seed: int) -> bytes:
     return Random(seed).randbytes(_MIB + 512)
 
 
-def write(address: str, seed: int, mib: int, half: Event | None = None, *, stops: bool = False) -> str:
-    """Stream a value, and return the effect. `half` is set in the middle; with `stops`, the write never goes on."""
-    blocks = blocks_of(seed)
-    try:
-        with zkv.connect(address, timeout_s=15) as client, client.open(_KEY, "wb", table=_TABLE) as file:
-            for number in range(mib):
-                file.write(blocks[number : number + _MIB])
-                if half is not None and number == mib // 2:
-                    half.set()
-                    time.sleep(_WAIT_S if stops else 0)
-    except zkv.ZkvError as error:
-        return error.effect
-    return "done"
+class _Writer:
+    """A client in a process of its own, which streams a value in two halves."""
+
+    def __init__(self, bench: Bench, address: str, mib: int) -> None:
+        self._client, self._mib = bench.enter(zkv.connect(address, timeout_s=15)), mib
+
+    def begin(self, seed: int) -> None:
+        self._file, self._blocks = self._client.open(_KEY, "wb", table=_TABLE), blocks_of(seed)
+        self._write(range(self._mib // 2))
+
+    def finish(self) -> str:
+        """Return the effect of the whole write."""
+        try:
+            with self._file:
+                self._write(range(self._mib // 2, self._mib))
+        except zkv.ZkvError as error:
+            return error.effect
+        return "done"
+
+    def stored_seed(self) -> int:
+        """The seed of the stored value; 0: it is not one whole value."""
+        with self._client.open(_KEY, table=_TABLE) as file:
+            candidates = {seed: blocks_of(seed) for seed in (1, 2, 3)}
+            for number in range(self._mib):
+                block = file.read(_MIB)
+                candidates = {seed: one for seed, one in candidates.items() if one[number : number + _MIB] == block}
+            return max(candidates, default=0) if file.size == self._mib * _MIB else 0
+
+    def _write(self, numbers: range) -> None:
+        for number in numbers:
+            self._file.write(self._blocks[number : number + _MIB])
 
 
-def stored_seed(address: str, mib: int) -> int:
-    """The seed of the stored value; 0: it is not one whole value."""
-    with zkv.connect(address, timeout_s=15) as client, client.open(_KEY, table=_TABLE) as file:
-        candidates = {seed: blocks_of(seed) for seed in (1, 2, 3)}
-        for number in range(mib):
-            block = file.read(_MIB)
-            candidates = {seed: one for seed, one in candidates.items() if one[number : number + _MIB] == block}
-        return max(candidates, default=0) if file.size == mib * _MIB else 0
-
-
-def write_and_read(address: str, mib: int) -> tuple[float, float, bool, float]:
-    """The seconds of the write and of the read, whether they agree, and the peak memory."""
-    began_s = time.monotonic()
-    write(address, 1, mib)
-    written_s = time.monotonic()
-    is_equal = stored_seed(address, mib) == 1
-    return written_s - began_s, time.monotonic() - written_s, is_equal, usage_of(os.getpid()).peak_bytes / 1e6
-
-
-def without_faults(cluster: Cluster, client: zkv.Client, mib: int) -> dict[str, bool]:
-    """Write and read the value in another process, and get a row of the same shard meanwhile."""
-    with ProcessPoolExecutor(1, _SPAWN) as pool:
-        pool.submit(os.getpid).result()
-        before, delays_ms = terms(client), list[float]()
-        work = pool.submit(write_and_read, cluster.address, mib)
-        while not work.done():
-            began_s = time.monotonic()
-            client.get(_NEIGHBOUR, table=_TABLE)
-            delays_ms.append(1_000 * (time.monotonic() - began_s))
-            time.sleep(0.005)
-        write_s, read_s, is_equal, memory_mb = work.result()
-    after = terms(client)
-    elections = sum([after.get(shard, term) - term for shard, term in before.items()])
-    p99_ms = sorted(delays_ms)[int(0.99 * len(delays_ms))]
-    print(f"{mib} MiB: written at {mib / write_s:.1f} MiB/s, read at {mib / read_s:.1f} MiB/s")
-    return {
-        "the value is read as it was written": is_equal,
-        f"{elections} elections": not elections,
-        f"p99 of {len(delays_ms)} other gets {p99_ms:.1f} ms, maximum {max(delays_ms):.1f} ms": p99_ms < _P99_MS_MAX,
-        f"peak memory of the client {memory_mb:.0f} MB": memory_mb < _MEMORY_MB_MAX,
-    }
-
-
-def with_faults(cluster: Cluster, mib: int) -> dict[str, bool]:
-    """Kill the leader's node amid a write, and then a writer amid another one."""
-    with _SPAWN.Manager() as manager, ProcessPoolExecutor(1, _SPAWN) as pool:
-        half = manager.Event()
-        work = pool.submit(write, cluster.address, 2, mib, half)  # type: ignore[arg-type]  # a proxy of an event
-        half.wait(_WAIT_S)
-        cluster.kill(cluster.leader_of(_KEY, _TABLE))
-        effect = work.result()
-    seed = stored_seed(cluster.address, mib)
-    stopped = _SPAWN.Event()
-    writer = _SPAWN.Process(target=write, args=(cluster.address, 3, mib, stopped), kwargs={"stops": True})
-    writer.start()
-    stopped.wait(_WAIT_S)
-    writer.kill()
-    writer.join()
+@benchmark
+def measure(bench: Bench, mib: Annotated[int, range(4, 513)] = 200) -> None:
+    """Write and read the value, and then write it under both kills."""
+    cluster = bench.cluster()
+    bench.client(cluster).create_table(_TABLE, "range", delimiter="v")  # both keys stay in one shard
+    writer, doomed = (bench.process(_Writer, cluster.address, mib) for _ in range(2))
+    with beside_gets(bench, cluster, _TABLE, _NEIGHBOUR):
+        began_s = time.monotonic()
+        writer.call(_Writer.begin, 1)
+        writer.call(_Writer.finish)
+        written_s = time.monotonic()
+        bench.holds("the value is read as it was written", writer.call(_Writer.stored_seed) == 1)
+        bench.record(
+            "MiB a second", {"write": mib / (written_s - began_s), "read": mib / (time.monotonic() - written_s)}
+        )
+    bench.at_most("peak MB of the client", usage_of(writer.process.pid).peak_bytes / 1e6, _MEMORY_MB_MAX)
+    leader = cluster.leader_of(_KEY, _TABLE)
+    writer.call(_Writer.begin, 2)
+    finished = writer.submit(_Writer.finish)
+    cluster.kill(leader)
+    effect, seed = finished(), writer.call(_Writer.stored_seed)
     allowed = {"done": (2,), "none": (1,), "unknown": (1, 2)}[effect]
-    return {
-        f"node killed: effect {effect}, and the key has value {seed} whole": seed in allowed,
-        "writer killed: the value is unchanged": seed != 0 and stored_seed(cluster.address, mib) == seed,
-    }
-
-
-def main() -> int:
-    """Run the benchmark. The exit code says whether all targets are met."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--mib", type=int, default=200, choices=range(4, 513), metavar="4..512")
-    options = parser.parse_args()
-    with Cluster() as cluster, cluster.client(timeout_s=15) as client:
-        client.create_table(_TABLE, "range", delimiter="v")  # both keys stay in one shard
-        client.put(_NEIGHBOUR, b"small", table=_TABLE)
-        cluster.wait_until_whole()
-        client.ask(change_settings(balance=False)).result()
-        targets = without_faults(cluster, client, options.mib) | with_faults(cluster, options.mib)
-    return report(targets)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    bench.holds(f"node killed: effect {effect}, and the key has value {seed} whole", seed in allowed)
+    doomed.call(_Writer.begin, 3)
+    doomed.process.kill()
+    doomed.process.wait()
+    bench.holds("writer killed: the value is unchanged", seed != 0 and writer.call(_Writer.stored_seed) == seed)

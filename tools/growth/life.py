@@ -1,38 +1,41 @@
 """The ordinary life of a cluster that holds gigabytes: `python -m tools.growth.life DIRECTORY`.
 
 Rows are sessions as JSON, of about 1 KB, under random keys in the table `default`; one in ten has a TTL of 30 days. A
-probe reads and writes all the time. Each step prints its result, what the nodes used, and what the probe saw. The last
-line has all results as JSON. Without the step `load`, DIRECTORY must hold the data of an earlier run. Linux only.
+probe reads and writes all the time. Each step prints its result, what the nodes used, and what the probe saw.
+Without the step `load`, DIRECTORY must hold the data of an earlier run. No process may die, and no request may fail
+outside of `restart`.
 """
 
-import argparse
 import asyncio
 import hashlib
-import json
-import multiprocessing
-import os
 import random
 import shutil
-import subprocess
-import sys
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from itertools import batched
 from pathlib import Path
-from typing import Any
+from typing import Annotated
 
 import zkv
-from tools.growth.driving import command_line, repeating
-from tools.growth.usage import Usage, disk_bytes, total_cpu_s, usage_by_pid
+from tools.harness import Bench, Figures, benchmark
+from tools.harness.loads import Probe, rate_of, repeating
+from tools.harness.usage import (
+    Usage,
+    cores_of,
+    disk_bytes,
+    node_statuses,
+    total_cpu_s,
+    usage_by_pid,
+)
 from zkv.testing import Cluster
 
-_STEPS = "empty,load,settle,idle,gets,puts,kill,absence,restart,join,backup,restore"
+_STEPS = ("empty", "load", "settle", "idle", "gets", "puts", "kill", "absence", "restart", "join", "backup", "restore")
 _WAIT_S = 900
 _BATCH_ROWS = 4_000
+_COMMAND_MB_MAX = 200
 _PADDING = b'"theme":"dark","language":"en-GB","cart":[],"roles":["customer"],' * 8
-
-Result = dict[str, Any]
 
 
 def key(number: int) -> bytes:
@@ -45,83 +48,84 @@ def value(number: int) -> bytes:
     return b'{%s"token":"%s"}' % (_PADDING, hashlib.shake_128(b"%d" % number).hexdigest(220).encode())
 
 
-def probe(addresses: list[str], path: Path, parent: int) -> None:
-    """Make one get and one put, 20 times a second, with the default timeout, and write a line for each."""
-    with zkv.connect(*addresses) as client, path.open("w", buffering=1) as log:
-        calls: list[Callable[[str], object]] = [client.get, partial(client.put, value="x")]
-        while os.getppid() == parent:
-            for call in calls:
-                began, error = time.time(), ""
-                try:
-                    call(f"probe:{random.randrange(100_000)}")
-                except zkv.ZkvError as failure:
-                    error = type(failure).__name__
-                print(json.dumps([began, time.time() - began, error]), file=log)
-            time.sleep(0.05)
+def _probe_get(client: zkv.Client, _: int) -> object:
+    return client.get(f"probe:{random.randrange(100_000)}")
+
+
+def _probe_put(client: zkv.Client, _: int) -> object:
+    return client.put(f"probe:{random.randrange(100_000)}", "x")
+
+
+def wait_for_join(client: zkv.Client, share: float) -> Counter[str]:
+    """Wait until node4 has this share of all replicas. Return the number of replicas on each node."""
+    end_s = time.monotonic() + _WAIT_S
+    while True:
+        voters = [shard.membership.voters for shard in client.shard_map().shards]
+        held = Counter(str(voter.node) for own in voters for voter in own)
+        if held["node4"] >= int(share * held.total()) and len(set(map(len, voters))) == 1:
+            return held
+        assert time.monotonic() < end_s, f"the replicas are not balanced: {held}"
+        time.sleep(0.5)
 
 
 class Life:
     """Has a method for each step. `scale` shortens the steps that have a fixed duration or a fixed number of writes."""
 
-    def __init__(self, cluster: Cluster, home: Path, rows: int, scale: float) -> None:
-        self._cluster = cluster
+    def __init__(self, bench: Bench, home: Path, rows: int, scale: float) -> None:
+        self._bench = bench
+        self._cluster = bench.cluster(4 if (home / "data/node4").exists() else 3, data=home / "data")
+        self._client = bench.client(self._cluster, 30)
+        self._probe = bench.process(Probe, self._cluster.addresses(), [_probe_get, _probe_put], 0.05)
         self._home = home
         self._rows = rows
         self._scale = scale
 
-    def run(self, step: str) -> Result:
-        """Run a step, and add what the nodes used and what the probe saw."""
+    def run(self, step: str) -> None:
+        """Run a step, and record what the nodes used and what the probe saw."""
+        self._probe.call(Probe.take)
         elections = self._figure("elections")
         began, before = time.time(), usage_by_pid(self._cluster, "node")
-        result: Result = getattr(self, step)()
+        result: Figures = getattr(self, step)()
         used = [(before.get(pid, Usage()), now) for pid, now in usage_by_pid(self._cluster, "node").items()]
-        lines = (self._home / "probe").read_text().splitlines()[:-1]
-        seen = [row for row in map(json.loads, lines) if row[0] + row[1] >= began]
-        times = sorted(row[1] for row in seen) or [0]
         beside_cache = self._figure("memory_bytes") - self._figure("block_cache_used_bytes")
-        return result | {
-            "s": round(time.time() - began),
-            "cpu_s": round(sum(now.cpu_s - then.cpu_s for then, now in used)),
+        probe = {f"probe_{name}": figure for name, figure in self._probe.call(Probe.take).items()}
+        of_nodes = {
+            "cpu_s": sum(now.cpu_s - then.cpu_s for then, now in used),
             "written_MB": sum(now.written_bytes - then.written_bytes for then, now in used) >> 20,
             "peak_MB": max(now.peak_bytes for _, now in used) >> 20,
             "beside_cache_MB": max(beside_cache.values()) >> 20,
             "elections": (self._figure("elections") - elections).total(),
-            "probe_ms": {share: round(1000 * times[int(share * (len(times) - 1))], 1) for share in (0.5, 0.99, 1)},
-            "probe_errors": sum(bool(row[2]) for row in seen),
-            "died": self._cluster.died(),
         }
+        self._bench.record(step, {"s": time.time() - began} | result | of_nodes | probe)
+        self._bench.none(f"{step}: processes that have died", self._cluster.died())
+        if step != "restart":
+            self._bench.at_most(f"{step}: failed requests", probe["probe_errors"] + result.get("errors", 0), 0)
 
-    def load(self) -> Result:
+    def load(self) -> Figures:
         """One client writes all rows in batches. Each batch must succeed."""
         rates, tenth = [], self._rows // 10
-        with self._cluster.client(timeout_s=30) as client:
-            for end in range(tenth, self._rows + 1, tenth):
-                began = time.time()
-                for count, first in enumerate(range(end - tenth, end, _BATCH_ROWS)):
-                    rows = {key(n): value(n) for n in range(first, min(first + _BATCH_ROWS, end))}
-                    client.mput(rows, ttl_s=None if count % 10 else 30 * 86_400)
-                rates.append(round(tenth / (time.time() - began)))
-                print(f"  {end:,} rows: {rates[-1]:,} a second, {self._size_mb('node1')} MB, {self._shards()}")
+        for first in range(0, self._rows, tenth):
+            began = time.time()
+            for count, numbers in enumerate(batched(range(first, first + tenth), _BATCH_ROWS, strict=False)):
+                self._client.mput({key(n): value(n) for n in numbers}, ttl_s=None if count % 10 else 30 * 86_400)
+            rates.append(round(tenth / (time.time() - began)))
+            self._bench.log(f"{first + tenth:,} rows: {rates[-1]:,} a second, {self._size_mb('node1')} MB")
         return {"rows_a_second": rates}
 
-    def idle(self) -> Result:
+    def idle(self) -> Figures:
         """Only the probe runs. Before the load, this shows what the probe costs."""
-        cores, seconds = [], 20 * self._scale
-        for _ in range(4):
-            before = total_cpu_s(self._cluster, "node")
-            time.sleep(seconds)
-            cores.append(round((total_cpu_s(self._cluster, "node") - before) / seconds, 2))
-        return {"cores_beside_the_probe": cores}
+        cpu_s = partial(total_cpu_s, self._cluster, "node")
+        return {"cores_beside_the_probe": [round(cores_of(cpu_s, 20 * self._scale), 2) for _ in range(4)]}
 
     empty = idle
 
-    def settle(self) -> Result:
+    def settle(self) -> Figures:
         """Replicas catch up, and then compactions get 30 s for each million rows."""
         result = self._catch_up()
         time.sleep(30 * self._scale * self._rows / 1e6)
         return result
 
-    def gets(self) -> Result:
+    def gets(self) -> Figures:
         """64 callers read and check random rows."""
 
         async def checked(client: zkv.AsyncClient, number: int) -> None:
@@ -129,11 +133,11 @@ class Life:
 
         return asyncio.run(self._repeat(checked))
 
-    def puts(self) -> Result:
+    def puts(self) -> Figures:
         """64 callers overwrite random rows."""
         return asyncio.run(self._repeat(lambda client, number: client.put(key(number), value(number))))
 
-    def kill(self) -> Result:
+    def kill(self) -> Figures:
         """A node that leads is killed, and starts again after 10 s."""
         name = self._cluster.leader_of(key(1))
         self._cluster.kill(name)
@@ -141,24 +145,23 @@ class Life:
         self._cluster.start(name)
         return self._catch_up()
 
-    def absence(self) -> Result:
+    def absence(self) -> Figures:
         """A node is down while 200 MB are written. Then 200 rows a second are written until it has caught up."""
-        with self._cluster.client(timeout_s=30) as client:
 
-            def write(count: int) -> None:
-                client.mput({key(n): value(n) for n in random.sample(range(self._rows), count)})
+        def write(count: int) -> None:
+            self._client.mput({key(n): value(n) for n in random.sample(range(self._rows), count)})
 
-            self._cluster.terminate("node3")
-            began = time.time()
-            for _ in range(round(100 * self._scale)):
-                write(2_000)
-            result = {"writes_s": round(time.time() - began)}
-            self._cluster.start("node3")
-            with repeating(lambda _: write(100), 0.5):
-                result |= self._catch_up()
+        self._cluster.terminate("node3")
+        began = time.time()
+        for _ in range(round(100 * self._scale)):
+            write(2_000)
+        result = {"writes_s": round(time.time() - began)}
+        self._cluster.start("node3")
+        with repeating(lambda _: write(100), 0.5):
+            result |= self._catch_up()
         return result | {"it_received_MB": self._figure("received_bytes")[self._cluster.pid("node3")] >> 20}
 
-    def restart(self) -> Result:
+    def restart(self) -> Figures:
         """All processes are killed and start again."""
         names = self._cluster.running()
         for name in names:
@@ -166,100 +169,73 @@ class Life:
         self._cluster.start(*names)
         return self._catch_up() | self.idle()
 
-    def join(self) -> Result:
+    def join(self) -> Figures:
         """A fourth node starts, and gets nine tenths of its fair share of the replicas."""
         self._cluster.start("node4")
-        deadline = time.time() + _WAIT_S
-        while (shards := self._shards())["node4"] < 0.9 * shards.total() / 4:
-            assert time.time() < deadline, f"the replicas are not balanced: {shards}"
-            time.sleep(1)
+        shards = wait_for_join(self._client, 0.9 / 4)
         return {"shards": dict(shards), "MB": {name: self._size_mb(name) for name in shards}}
 
-    def backup(self) -> Result:
+    def backup(self) -> Figures:
         """`zkv backup` writes a file."""
-        _command(self._cluster, "backup", self._home / "backup.zkv")
-        return {"MB": (self._home / "backup.zkv").stat().st_size >> 20}
+        used = self._run_lean(self._cluster, "backup")
+        return used | {"MB": (self._home / "backup.zkv").stat().st_size >> 20}
 
-    def restore(self) -> Result:
-        """`zkv restore` fills a second cluster, in which a sample of the rows is then checked."""
-        with Cluster(nodes=3, data=self._home / "restored") as other, other.client(timeout_s=30) as client:
-            _command(other, "restore", self._home / "backup.zkv")
-            sample = {key(n): value(n) for n in random.sample(range(self._rows), 2_000)}
-            assert client.mget(list(sample)) == sample, "restored rows are wrong"
+    def restore(self) -> Figures:
+        """`zkv restore` fills a second cluster, whose rows are then compared."""
+        with self._bench.scope():
+            other = self._bench.cluster(data=self._home / "restored")
+            used = self._run_lean(other, "restore") | {"second_cluster_cpu_s": total_cpu_s(other)}
+            began_s, client = time.monotonic(), self._bench.client(other)
+            restored = sum(hash((name, row)) for name, row in client.scan(prefix="session:"))
+            written = sum(hash((key(n), value(n))) for n in range(self._rows))
+            used["comparison_s"] = time.monotonic() - began_s
+        self._bench.holds("the restored rows are those that were written", restored == written)
         shutil.rmtree(self._home / "restored")
-        return {}
+        return used
 
-    async def _repeat(self, call: Callable[[zkv.AsyncClient, int], Awaitable[object]]) -> Result:
-        counts, seconds = Counter[str](), 30 * self._scale
-        end = time.time() + seconds
+    def _run_lean(self, cluster: Cluster, command: str) -> Figures:
+        """Run a command on the file of the backup. Its memory must not follow the size of that file."""
+        used = self._bench.run(cluster, command, self._home / "backup.zkv").figures
+        self._bench.at_most(f"peak MB of the {command}", used["command_mb"], _COMMAND_MB_MAX)
+        return {"command_s": used.pop("s")} | used
 
-        async def caller(client: zkv.AsyncClient) -> None:
-            while time.time() < end:
-                try:
-                    await call(client, random.randrange(self._rows))
-                    counts["done"] += 1
-                except zkv.ZkvError:
-                    counts["errors"] += 1
+    async def _repeat(self, call: Callable[[zkv.AsyncClient, int], Awaitable[object]]) -> Figures:
+        errors: list[zkv.ZkvError] = []
+
+        async def attempt(_: int) -> None:
+            try:
+                await call(client, random.randrange(self._rows))
+            except zkv.ZkvError as error:
+                errors.append(error)
 
         async with await zkv.connect_async(*self._cluster.addresses()) as client:
-            await asyncio.gather(*(caller(client) for _ in range(64)))
-        return {"a_second": round(counts["done"] / seconds), "errors": counts["errors"]}
+            return {"a_second": await rate_of(64, attempt, 30 * self._scale), "errors": len(errors)}
 
-    def _catch_up(self) -> Result:
+    def _catch_up(self) -> Figures:
         """Return the seconds until `zkv health` succeeds, and until all replicas have caught up."""
         began = time.time()
-        _command(self._cluster, "health", "--wait", _WAIT_S)
+        self._bench.run(self._cluster, "health", "--wait", _WAIT_S)
         healthy_s = round(time.time() - began)
         self._cluster.wait_until_whole(within_s=_WAIT_S, lag_max=20)
         return {"healthy_after_s": healthy_s, "caught_up_after_s": round(time.time() - began)}
 
     def _figure(self, name: str) -> Counter[int]:
         """Return one number of each node's status, by pid."""
-        with self._cluster.client() as client:
-            statuses: list[Any] = list(client.status(timeout_s=10).values())
-        return Counter({status["pid"]: status[name] for status in statuses if status and status["role"] == "node"})
-
-    def _shards(self) -> Counter[str]:
-        """Return the number of voters on each node."""
-        with self._cluster.client(timeout_s=30) as client:
-            return Counter(voter.node for shard in client.shard_map().shards for voter in shard.membership.voters)
+        return Counter({status["pid"]: status[name] for status in node_statuses(self._client)})
 
     def _size_mb(self, name: str) -> int:
         return disk_bytes(self._cluster.folder_of(name)) >> 20
 
 
-def _command(cluster: Cluster, *words: object) -> None:
-    line = command_line(cluster, *words)
-    done = subprocess.run(line, capture_output=True, text=True, timeout=2 * _WAIT_S, check=False)
-    assert not done.returncode, f"zkv {words[0]}: {done.stdout}{done.stderr}"
-
-
-def main() -> int:
-    """Run the steps. The exit code is 1 if a process has died, or if a request has failed outside of `restart`."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("directory", type=Path)
-    parser.add_argument("--rows", type=int, default=10_000_000, help="a multiple of 10, at least 2,000")
-    parser.add_argument("--steps", default=_STEPS)
-    parser.add_argument("--scale", type=float, default=1.0, help="a factor for the fixed durations of steps")
-    options = parser.parse_args()
-    home, results = options.directory.resolve(), dict[str, Result]()
-    with Cluster(nodes=4 if (home / "data/node4").exists() else 3, data=home / "data") as cluster:
-        print(cluster.address)
-        (home / "probe").touch()
-        arguments = (cluster.addresses(), home / "probe", os.getpid())
-        watcher = multiprocessing.get_context("spawn").Process(target=probe, args=arguments, daemon=True)
-        watcher.start()
-        life = Life(cluster, home, options.rows, options.scale)
-        for step in options.steps.split(","):
-            results[step] = life.run(step)
-            print(step, results[step], flush=True)
-        watcher.kill()
-    print(json.dumps(results))
-    errors = sum(
-        result["probe_errors"] + result.get("errors", 0) for step, result in results.items() if step != "restart"
-    )
-    return 1 if errors or any(result["died"] for result in results.values()) else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+@benchmark
+def measure(
+    bench: Bench,
+    directory: Path,
+    rows: Annotated[int, range(2_000, 10**12, 10)] = 10_000_000,
+    steps: Annotated[Sequence[str], _STEPS] = _STEPS,
+    scale: Annotated[float, "a factor for the fixed durations of steps"] = 1.0,
+) -> None:
+    """Run the steps."""
+    life = Life(bench, directory.resolve(), rows, scale)
+    for step in steps:
+        life.run(step)

@@ -1,35 +1,40 @@
-"""What many tenants cost: `python -m tools.growth.many_tenants rest memory`. Linux only.
+"""What many tenants cost: `python -m tools.growth.many_tenants rest expiry memory`.
 
 Each tenant gets a document with a TTL index, a job and a cached result.
 
 - `rest`: two clusters, each with a gateway and a worker, have one tenant and 10,000. When the jobs are done, their CPU
   times are compared over the same seconds.
+- `expiry`: one node has 10,000 tenants, a worker and no gateway. Documents of a tenth of the tenants expire at one
+  moment, and must be gone within a minute.
 - `memory`: this process creates and serves 100,000 tenants. Its memory must not grow during the second half.
 """
 
-import argparse
 import asyncio
 import gc
 import os
 import subprocess
-import sys
 import time
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from datetime import UTC, datetime
-from pathlib import Path
+from functools import partial
+from typing import Annotated
 
 import psutil
 
 import zkv
-from tools.criteria import Criteria
-from tools.growth.driving import command_line
-from tools.scaling.callers import for_each
+from tests.cluster.waits import wait_until
+from tools.harness import Bench, benchmark
+from tools.harness.loads import run_callers
+from tools.harness.usage import usage_of
 from zkv.lab.bench.resource_usage import cpu_s_of
 from zkv.testing import Cluster
 
 _DAY_S = 86_400
+_CALLERS = 48
 _JOBS_S_MAX = 600
 _REST_MAX = 1.2
+_LATE_S_MAX = 60
+_WRITE_S = 0.01  # the time that is planned for writing one document
 _MEMORY_GROWTH_MAX = 1.05
 _STEPS = 10
 
@@ -47,12 +52,17 @@ class _Service:
 
         async def sign_up(txn: zkv.AsyncTransaction) -> None:
             await self.app.tenants.within(txn).create(tenant)
-            await self._visits.within(txn).insert_one({"at": datetime.now(UTC)})
+            await self._visits.within(txn).insert_one({"_id": "late", "at": datetime.now(UTC)})
             await self._greet.within(txn).enqueue()
 
         with self.app.tenant(tenant):
             await self.app.transact(sign_up)
             await self._page()
+
+    async def add_expiring(self, expires_s: float, tenant: int) -> None:
+        """Give the tenant a document that expires at this time of day."""
+        with self.app.tenant(tenant):
+            await self._visits.insert_one({"_id": "soon", "at": datetime.fromtimestamp(expires_s - _DAY_S, UTC)})
 
 
 async def _greet() -> None:
@@ -64,79 +74,93 @@ async def _page() -> str:
     return "page"
 
 
-async def _fill(address: str, tenants: int) -> None:
-    service = _Service(address)
-    await for_each(tenants, service.serve)
-    await service.app.client.close()
+def _connect(bench: Bench, cluster: Cluster) -> tuple[_Service, Callable[..., object]]:
+    """Return the app, and a function that awaits a call for each of some tenants."""
+    service, run = _Service(cluster.address), bench.enter(asyncio.Runner()).run
+    bench.stack.callback(lambda: run(service.app.client.close()))
+
+    def for_each(call: Callable[[int], Awaitable[None]], tenants: Iterable[int]) -> object:
+        return run(run_callers(_CALLERS, call, tenants))
+
+    return service, for_each
 
 
-def _start(stack: ExitStack, tenants: int) -> dict[str, list[int]]:
-    """Start and fill a cluster. Return the ids of its processes by their role, when all jobs are done."""
-    cluster = stack.enter_context(Cluster(gateways=1))
-    greeted = Path(cluster.data, "greeted")
-    greeted.touch()
-    asyncio.run(_fill(cluster.address, tenants))
-    command, log = command_line(cluster, "worker", f"{__spec__.name}:app"), subprocess.DEVNULL
-    worker = subprocess.Popen(command, env=os.environ | {"GREETED": str(greeted)}, stdout=log, stderr=log)
-    stack.callback(worker.wait)
-    stack.callback(worker.terminate)
-    end_s = time.monotonic() + _JOBS_S_MAX
-    while greeted.stat().st_size < tenants:
-        if time.monotonic() > end_s or worker.poll() is not None:
-            raise SystemExit(f"the worker has run only {greeted.stat().st_size} of {tenants} jobs")
-        time.sleep(0.2)
-    return {
-        "nodes": [cluster.pid(name) for name in cluster.names[1:]],
-        "gateway": [cluster.pid("gateway1")],
-        "worker": [worker.pid, *[child.pid for child in psutil.Process(worker.pid).children(recursive=True)]],
-    }
+def _fill(bench: Bench, cluster: Cluster, tenants: int) -> list[int]:
+    """Create the tenants and start a worker. Return the ids of its processes, when all jobs are done."""
+    with bench.scope():
+        service, for_each = _connect(bench, cluster)
+        for_each(service.serve, range(tenants))
+    (greeted := bench.directory() / "greeted").touch()
+    log, variables = subprocess.DEVNULL, {"GREETED": str(greeted)}
+    worker = bench.start(cluster, "worker", f"{__name__}:app", env=variables, stdout=log, stderr=log)
+    wait_until(lambda: greeted.stat().st_size >= tenants, "the worker runs all jobs", within_s=_JOBS_S_MAX)
+    return [worker.pid, *[child.pid for child in psutil.Process(worker.pid).children(recursive=True)]]
 
 
-def _rest(tenants: int, after_s: float, seconds: float, criteria: Criteria) -> None:
-    with ExitStack() as stack:
-        clusters = [_start(stack, count) for count in (1, tenants)]
-        time.sleep(after_s)
-        before = [{role: cpu_s_of(*pids) for role, pids in roles.items()} for roles in clusters]
-        time.sleep(seconds)
-        one, many = [
-            {role: 1_000 * (cpu_s_of(*pids) - earlier[role]) / seconds for role, pids in roles.items()}
-            for roles, earlier in zip(clusters, before, strict=True)
-        ]
-    for role in one:
-        print(f"{role}: {one[role]:.1f} ms of CPU time a second with one tenant, {many[role]:.1f} with {tenants:,}")
-    criteria.at_most("CPU time at rest, over one tenant", sum(many.values()) / sum(one.values()), _REST_MAX)
+def _rest(bench: Bench, tenants: int, after_s: float, seconds: float) -> None:
+    pids: dict[tuple[str, str], list[int]] = {}  # by role and side
+    for side, count in {"one tenant": 1, "many": tenants}.items():
+        cluster = bench.cluster(gateways=1)
+        pids["nodes", side] = [cluster.pid(name) for name in cluster.names[1:]]
+        pids["gateway", side], pids["worker", side] = [cluster.pid("gateway1")], _fill(bench, cluster, count)
+        pids["all", side] = [pid for role in ("nodes", "gateway", "worker") for pid in pids[role, side]]
+    time.sleep(after_s)
+    before_s = {cell: cpu_s_of(*own) for cell, own in pids.items()}
+    time.sleep(seconds)
+    used_ms = {cell: 1_000 * (cpu_s_of(*own) - before_s[cell]) / seconds for cell, own in pids.items()}
+    for (role, side), cpu_ms in used_ms.items():
+        bench.record(f"{role} at rest", {"cpu_ms_per_s": cpu_ms}, side)
+    bench.at_most("CPU time at rest, over one tenant", used_ms["all", "many"] / used_ms["all", "one tenant"], _REST_MAX)
 
 
-async def _memory(address: str, tenants: int, criteria: Criteria) -> None:
-    service, sizes, step = _Service(address), [], tenants // _STEPS
+def _expiry(bench: Bench, tenants: int, after_s: float) -> None:
+    def stored(tenant: int) -> list[str]:
+        """The app's own handle would hide the expired documents."""
+        return sorted(client.documents(f"service:{tenant}").visits.distinct("_id"))
+
+    cluster, expiring = bench.cluster(1), range(0, tenants, 10)
+    _fill(bench, cluster, tenants)
+    time.sleep(after_s)  # the worker finds the tenants, and the work of their creation
+    (service, for_each), client = _connect(bench, cluster), bench.client(cluster)
+    expires_s = time.time() + _WRITE_S * len(expiring)
+    for_each(partial(service.add_expiring, expires_s), expiring)
+    last_seen_s = expires_s = max(expires_s, time.time())
+    for tenant in expiring:
+        while "soon" in stored(tenant) and last_seen_s - expires_s <= 2 * _LATE_S_MAX:
+            time.sleep(0.5)
+            last_seen_s = max(last_seen_s, time.time())
+    bench.at_most(f"seconds until {len(expiring):,} expired documents are gone", last_seen_s - expires_s, _LATE_S_MAX)
+    bench.none("tenants with other documents", [tenant for tenant in expiring if stored(tenant) != ["late"]])
+
+
+def _memory(bench: Bench, tenants: int) -> None:
+    (service, for_each), sizes, step = _connect(bench, bench.cluster(1)), [], tenants // _STEPS
     for first in range(0, step * _STEPS, step):
-        await for_each(step, lambda number: service.serve(first + number))  # noqa: B023
+        for_each(service.serve, range(first, first + step))
         gc.collect()
-        sizes.append(psutil.Process().memory_info().rss / 1e6)
-        print(f"{first + step:,} tenants: {sizes[-1]:.0f} MB", flush=True)
-    await service.app.client.close()
-    criteria.at_most(
-        "memory, over that after half of the tenants", sizes[-1] / sizes[_STEPS // 2 - 1], _MEMORY_GROWTH_MAX
-    )
+        sizes.append(usage_of(os.getpid()).memory_bytes / 1e6)
+        bench.record(f"{first + step:,} tenants", {"memory_mb": sizes[-1]})
+    bench.at_most("memory, over that after half of the tenants", sizes[-1] / sizes[_STEPS // 2 - 1], _MEMORY_GROWTH_MAX)
 
 
-def main() -> int:
-    """Run the chosen trials, and return 1 if a criterion is missed."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("trials", nargs="+", choices=["rest", "memory"])
-    parser.add_argument("--tenants", type=int)
-    parser.add_argument("--after", type=float, default=45, help="seconds from the last job to the measurement at rest")
-    parser.add_argument("--seconds", type=float, default=60, help="length of that measurement")
-    options, criteria = parser.parse_args(), Criteria()
-    if "rest" in options.trials:
-        _rest(options.tenants or 10_000, options.after, options.seconds, criteria)
-    if "memory" in options.trials:
-        with Cluster(1) as cluster:
-            asyncio.run(_memory(cluster.address, options.tenants or 100_000, criteria))
-    return criteria.status()
+@benchmark
+def measure(
+    bench: Bench,
+    trials: Annotated[Sequence[str], ("rest", "expiry", "memory")],
+    tenants: Annotated[int, "in place of the trial's own number"] = 0,
+    after: Annotated[float, "seconds from the last job to the rest or the expiry"] = 45,
+    seconds: Annotated[float, "length of the measurement at rest"] = 60,
+) -> None:
+    """Run the chosen trials."""
+    runs = {
+        "rest": partial(_rest, bench, tenants or 10_000, after, seconds),
+        "expiry": partial(_expiry, bench, tenants or 10_000, after),
+        "memory": partial(_memory, bench, tenants or 100_000),
+    }
+    for trial in trials:
+        with bench.scope():
+            runs[trial]()
 
 
-if __name__ == "__main__":
-    sys.exit(main())
-elif "GREETED" in os.environ:  # in the worker
+if "GREETED" in os.environ:  # in the worker
     app = _Service(os.environ["ZKV_ADDRESS"]).app

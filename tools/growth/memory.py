@@ -1,4 +1,4 @@
-"""The memory of each server levels off under a mixed load: `python -m tools.growth.memory`. Linux only.
+"""The memory of each server levels off under a mixed load: `python -m tools.growth.memory`.
 
 The load is an app with tenants and a worker, clients of Redis, MongoDB and HTTP, a change stream and an open console.
 Keys, documents and connections are new all the time, so that every cache fills. But they expire or are deleted, so the
@@ -7,10 +7,7 @@ live data stays small. In the last quarter of the run, no server may need much m
 The default block cache follows the machine, and can take hours to fill. So the targets leave out what it holds.
 """
 
-import argparse
 import os
-import subprocess
-import sys
 import time
 import urllib.request
 from collections.abc import Generator, Iterator, Sequence
@@ -18,15 +15,15 @@ from contextlib import ExitStack, closing
 from importlib import import_module
 from itertools import count
 from types import ModuleType
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
 import psutil
 import pymongo
 import redis
 
 import zkv
-from tools.criteria import Criteria
-from tools.growth.driving import command_line, repeating
+from tools.harness import Bench, benchmark
+from tools.harness.loads import repeating
 from zkv.testing import Cluster
 
 _APP = "tools.growth.memory_app"
@@ -149,45 +146,39 @@ def _peak(samples: Sequence[_Memory]) -> _Memory:
     return _Memory(*map(max, zip(*samples, strict=True)))
 
 
-def _judge(name: str, periods: list[_Memory], criteria: Criteria) -> None:
+def _judge(name: str, periods: list[_Memory], bench: Bench) -> None:
     """Compare peaks, because each flush and compaction frees memory for a while."""
     early, whole = _peak(periods[: -len(periods) // 4]), _peak(periods)
     growth = (whole.resident - (whole.cached - early.cached)) / early.resident
-    criteria.at_most(f"{name}: growth in the last quarter", growth, _GROWTH_MAX)
-    criteria.at_most(f"{name}: MiB beside a block cache", whole.resident - whole.cached, _MIB_MAX[name.rstrip("123")])
+    bench.at_most(f"{name}: growth in the last quarter", growth, _GROWTH_MAX)
+    bench.at_most(f"{name}: MiB beside a block cache", whole.resident - whole.cached, _MIB_MAX[name.rstrip("123")])
 
 
-def main() -> int:
-    """Run the load. The exit code is 1 if the memory of a process still rises, or is above its bound."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--minutes", type=float, default=35)
-    parser.add_argument("--rate", type=int, default=2, help="rounds a second")
-    parser.add_argument("--value-bytes", type=int, default=40_000, help="smaller values fill the caches later")
-    parser.add_argument("--block-cache", metavar="SIZE", help="of each node, in place of the default")
-    options = parser.parse_args()
-    periods, criteria = [], Criteria()
-    cache = ["--block-cache", options.block_cache] if options.block_cache else []
-    with Cluster(gateways=1, options=dict.fromkeys(_NODES, cache)) as cluster, ExitStack() as stack:
-        os.environ["ZKV_ADDRESS"] = cluster.address
-        service = import_module(_APP)
-        client = stack.enter_context(service.app.client)
-        work = stack.enter_context(closing(_rounds(cluster, service, options.value_bytes)))
-        next(work)
-        worker = stack.enter_context(subprocess.Popen(command_line(cluster, "worker", _APP, "--concurrency", 1)))
-        stack.callback(worker.terminate)
-        _open_console(stack, cluster.http_url)
-        processes = {name: psutil.Process(cluster.pid(name)) for name in cluster.running()}
-        criteria.log("peak MiB of each period without mapped libraries, with the block cache's part in parentheses")
-        for _ in range(_PERIODS):
-            seconds = _work_for(work, 60 * options.minutes / _PERIODS, options.rate)
-            samples = [_measure(client, processes) for _ in seconds]
-            periods.append({name: _peak([sample[name] for sample in samples]) for name in processes})
-            criteria.log(", ".join(f"{name} {peak}" for name, peak in periods[-1].items()))
-        assert worker.poll() is None, "the worker has ended"
+@benchmark
+def measure(
+    bench: Bench,
+    minutes: float = 35,
+    rate: Annotated[int, "rounds a second"] = 2,
+    value_bytes: Annotated[int, "smaller values fill the caches later"] = 40_000,
+    block_cache: Annotated[str, "its size in each node, in place of the default"] = "",
+) -> None:
+    """Run the load, and judge the memory of each process."""
+    cluster = bench.cluster(
+        gateways=1, options={node: ["--block-cache", block_cache] for node in _NODES if block_cache}
+    )
+    os.environ["ZKV_ADDRESS"] = cluster.address
+    service, periods = import_module(_APP), []
+    client = bench.enter(service.app.client)
+    work = bench.enter(closing(_rounds(cluster, service, value_bytes)))
+    next(work)
+    worker = bench.start(cluster, "worker", _APP, "--concurrency", 1)
+    _open_console(bench.stack, cluster.http_url)
+    processes = {name: psutil.Process(cluster.pid(name)) for name in cluster.running()}
+    bench.log("peak MiB of each period without mapped libraries, with the block cache's part in parentheses")
+    for _ in range(_PERIODS):
+        samples = [_measure(client, processes) for _ in _work_for(work, 60 * minutes / _PERIODS, rate)]
+        periods.append({name: _peak([sample[name] for sample in samples]) for name in processes})
+        bench.log(", ".join(f"{name} {peak}" for name, peak in periods[-1].items()))
+    bench.holds("the worker still runs", worker.poll() is None)
     for name in processes:
-        _judge(name, [period[name] for period in periods], criteria)
-    return criteria.status()
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+        _judge(name, [period[name] for period in periods], bench)

@@ -1,88 +1,111 @@
-"""`zkv migrate` beside writers, killed twice: `python -m tools.growth.migration --documents 50000`. Linux only.
+"""`zkv migrate` for one collection and for many tenants: `python -m tools.growth.migration`.
 
-Each document must be changed once, and keep all updates. Compare the CPU time and the memory of two sizes.
+A migration and a new index run beside writers, and are killed twice. Each document must be changed once, and keep all
+updates. With tenants, the command and the cluster may need 3 times the CPU time that the same documents need in one
+collection.
 """
 
-import argparse
-import os
-import subprocess
-import sys
-import time
 from collections import Counter
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, nullcontext
+from functools import partial
 from random import Random
-from threading import Event
+from typing import Annotated
 
 import zkv
-from tools.criteria import report
-from tools.growth.usage import total_cpu_s, usage_of
-from zkv.testing import Cluster
+from tools.harness import Bench, Figures, benchmark
+from tools.harness.loads import repeating
+from tools.harness.usage import (
+    total_cpu_s,
+)
 
-_BATCH = 1_000
 _WRITERS = 2
-_PAUSE_S = 0.02
+_PAUSE_S = 0.1
+_RATIO_MAX = 3
 
 
-def write(accounts: zkv.Collection, count: int, seed: int, ended: Event) -> Counter[int]:
-    """Update random documents until the end. Returns the number of updates of each."""
-    source, visits = Random(seed), Counter[int]()
-    while not ended.wait(_PAUSE_S):
-        number = source.randrange(count)
-        accounts.update_one({"_id": number}, {"$inc": {"visits": 1}})
-        visits[number] += 1
-    return visits
+class Bank:
+    """The accounts in groups of `size`. With `per_tenant`, each group is a tenant."""
 
+    def __init__(self, client: zkv.Client, groups: int, size: int, *, per_tenant: bool) -> None:
+        self.app = client.app("bank" if per_tenant else "single_bank")
+        self.size, self.count = size, groups * size
+        self.per_tenant = per_tenant
+        self._accounts = self.app.collection("accounts", per_tenant=per_tenant)
 
-def migrate(address: str, accounts: zkv.Collection, kill_at: int | None) -> tuple[int, float, int]:
-    """Run the command, until it has changed the document `kill_at`. Returns exit code, CPU time and peak memory."""
-    words = [sys.executable, "-m", "zkv", "migrate", "tools.growth.migration_app", "--address", address]
-    before, peak_bytes = os.times(), 0
-    with subprocess.Popen(words) as process:
-        while process.poll() is None:
-            with suppress(KeyError, OSError):  # it has just ended
-                peak_bytes = usage_of(process.pid).peak_bytes
-            if kill_at is not None and accounts.find_one({"_id": kill_at, "changes": 1}):
-                process.kill()
-            time.sleep(_PAUSE_S)
-    after = os.times()
-    cpu_s = after.children_user + after.children_system - before.children_user - before.children_system
-    print(f"exit code {process.returncode}: {cpu_s:.1f} s of CPU, {peak_bytes / 1e6:.0f} MB", flush=True)
-    return process.returncode, cpu_s, peak_bytes
+    def tenant_of(self, number: int) -> str:
+        """The names have the order of the accounts, in which the command takes them."""
+        return f"{number // self.size:07}"
 
+    @contextmanager
+    def accounts_with(self, number: int) -> Iterator[zkv.Collection]:
+        """Enter the tenant of this account."""
+        with self.app.tenant(self.tenant_of(number)) if self.per_tenant else nullcontext():
+            yield self._accounts
 
-def main() -> int:
-    """Run the measurement, and return the exit code."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--documents", type=int, default=50_000)
-    count = parser.parse_args().documents
-    with Cluster(nodes=1) as cluster, zkv.connect(cluster.address, timeout_s=60) as client:
-        accounts, ended = client.app("bank").collection("accounts"), Event()
-        for start in range(0, count, _BATCH):
-            numbers = range(start, min(start + _BATCH, count))
+    def fill(self, first: int) -> None:
+        """Store the group that begins with this account."""
+        if self.per_tenant:
+            self.app.tenants.create(self.tenant_of(first))
+        with self.accounts_with(first) as accounts:
+            numbers = range(first, first + self.size)
             accounts.insert_many({"_id": one, "cents": one, "changes": 0, "visits": 0} for one in numbers)
-        before_s = total_cpu_s(cluster)
-        with ThreadPoolExecutor(_WRITERS) as threads:
-            writers = [threads.submit(write, accounts, count, seed, ended) for seed in range(_WRITERS)]
-            try:
-                runs = [migrate(cluster.address, accounts, at) for at in (count // 4, count // 2, None)]
-            finally:
-                ended.set()
-        cluster_s = total_cpu_s(cluster) - before_s
-        visits = sum((writer.result() for writer in writers), Counter[int]())
-        right = sum(
-            one["euros"].to_decimal() * 100 == one["_id"] and one["visits"] == visits[one["_id"]]
-            for one in accounts.find({"changes": 1})
+
+    def write(self, source: Random, visits: Counter[int], _: int) -> None:
+        """Update a random document, and count that."""
+        number = source.randrange(self.count)
+        with self.accounts_with(number) as accounts:
+            accounts.update_one({"_id": number}, {"$inc": {"visits": 1}})
+        visits[number] += 1
+
+    def is_changed(self, number: int) -> bool:
+        """Whether the migration has reached this account."""
+        with self.accounts_with(number) as accounts:
+            return accounts.find_one({"_id": number, "changes": 1}) is not None
+
+    def right_in(self, first: int, visits: Counter[int]) -> int:
+        """Count the documents of a group that are changed once, have all updates, and are in the new index."""
+        euros = {"$gte": (first - 0.5) / 100, "$lt": (first + self.size - 0.5) / 100}
+        with self.accounts_with(first) as accounts:
+            found = accounts.find({"euros": euros, "changes": 1}, hint="euros_1").to_list()
+        return sum(
+            one["euros"].to_decimal() * 100 == one["_id"] and one["visits"] == visits[one["_id"]] for one in found
         )
-    codes, cpu_s, peaks = zip(*runs, strict=True)
-    print(f"zkv migrate: {sum(cpu_s):.1f} s of CPU, peak {max(peaks) / 1e6:.0f} MB; cluster: {cluster_s:.1f} s of CPU")
-    return report(
-        {
-            "two runs were killed, and the third passed": codes == (-9, -9, 0),
-            f"{right:,} of {count:,} documents were changed once, and kept {visits.total():,} updates": right == count,
-        }
+
+
+def _turn(bench: Bench, groups: int, size: int, *, per_tenant: bool) -> Figures:
+    """Fill a new cluster, migrate it, and check its documents."""
+    with bench.scope(), ThreadPoolExecutor(2 * _WRITERS) as threads:
+        cluster = bench.cluster(1)
+        bank, visits = (
+            Bank(bench.client(cluster), groups, size, per_tenant=per_tenant),
+            [Counter[int]() for _ in range(_WRITERS)],
+        )
+        firsts, name = range(0, bank.count, size), bank.app.name
+        list(threads.map(bank.fill, firsts))
+        migrate = partial(bench.run, cluster, "migrate", f"tools.growth.migration_app:{name}", check=False)
+        before_s = total_cpu_s(cluster)
+        with bench.scope():
+            for seed, own in enumerate(visits):
+                bench.enter(repeating(partial(bank.write, Random(seed), own), _PAUSE_S))
+            runs = [migrate(kill_when=partial(bank.is_changed, bank.count // part), poll_s=_PAUSE_S) for part in (4, 2)]
+            runs.append(migrate())
+        cluster_s, updates = total_cpu_s(cluster) - before_s, sum(visits, Counter[int]())
+        right = sum(threads.map(lambda first: bank.right_in(first, updates), firsts))
+    bench.holds(f"{name}: two runs were killed, and the third passed", [run.code for run in runs] == [-9, -9, 0])
+    bench.at_least(f"{name}: right documents after {updates.total():,} updates", right, bank.count)
+    command_s, peak_mb = (
+        sum(run.figures["command_cpu_s"] for run in runs),
+        max(run.figures["command_mb"] for run in runs),
     )
+    return {"cpu_s": command_s + cluster_s, "command_cpu_s": command_s, "command_mb": peak_mb}
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+@benchmark
+def measure(bench: Bench, tenants: int = 10_000, documents: Annotated[int, "of each tenant"] = 20) -> None:
+    """Migrate the same documents without and with tenants."""
+    sides = {"one collection": False, "tenants": True}
+    turns = {side: partial(_turn, bench, tenants, documents, per_tenant=one) for side, one in sides.items()}
+    single, many = bench.compare("migration", turns, 1).values()
+    bench.at_most("CPU time with tenants, over one collection", many["cpu_s"] / single["cpu_s"], _RATIO_MAX)

@@ -1,22 +1,22 @@
 """Sorts, joins and groups of 500 MB, and the gateway's memory: `python -m tools.growth.pipelines`.
 
 The collection `big` has documents of 4,000 bytes, and no index beside that of `_id`. Each document of `small` names one
-of them. Each result is compared with the document that it must be. It needs Linux, and 1.5 GB in TMPDIR.
+of them. Each result is compared with the document that it must be. It needs 1.5 GB in TMPDIR.
 """
 
-import argparse
-import sys
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import islice, zip_longest
 from random import Random
-from typing import Any
+from typing import Annotated, Any
 
 import pymongo
 from pymongo.database import Database
 
-from tools.criteria import Criteria
-from tools.growth.usage import usage_of
-from zkv.testing import Cluster
+from tools.harness import Bench, benchmark
+from tools.harness.usage import (
+    usage_of,
+)
 
 Document = dict[str, Any]
 
@@ -86,25 +86,16 @@ ROWS: dict[str, Callable[[Shop], tuple[Iterable[Document], Iterator[Document]]]]
 }
 
 
-def main() -> int:
-    """Run each row. Returns 0 if all criteria hold."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--mb", type=int, default=500, help="the size of the collection")
-    count, criteria = parser.parse_args().mb * 10**6 // _DOCUMENT_BYTES, Criteria()
-    client: pymongo.MongoClient[Document]
-    with Cluster(nodes=1, gateways=1) as cluster, pymongo.MongoClient(cluster.mongo_uri) as client:
-        shop, gateway = Shop(client.shop, count), cluster.pid("gateway1")
-        shop.fill()
-        criteria.log(f"{count:,} documents; the gateway's peak is {usage_of(gateway).peak_bytes / 1e6:.0f} MB")
-        for name, row in ROWS.items():
-            before_s = usage_of(gateway).cpu_s
-            wrong = sum(found != expected for found, expected in zip_longest(*row(shop)))
-            used = usage_of(gateway)
-            criteria.log(f"{name}: {used.cpu_s - before_s:.1f} s of CPU, peak {used.peak_bytes / 1e6:.0f} MB")
-            criteria.at_most(f"{name}: wrong or missing results", wrong, 0)
-        criteria.at_most("the gateway's peak memory in MB", usage_of(gateway).peak_bytes / 1e6, _MEMORY_MB_MAX)
-    return criteria.status()
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+@benchmark
+def measure(bench: Bench, mb: Annotated[int, "the size of the collection"] = 500) -> None:
+    """Run each row."""
+    cluster = bench.cluster(1, gateways=1)
+    shop = Shop(bench.enter(pymongo.MongoClient[Document](cluster.mongo_uri)).shop, mb * 10**6 // _DOCUMENT_BYTES)
+    shop.fill()
+    gateway = partial(usage_of, cluster.pid("gateway1"))
+    bench.log(f"{len(shop.ranks):,} documents; the gateway's peak is {gateway().peak_bytes / 1e6:.0f} MB")
+    for name, row in ROWS.items():
+        before_s, wrong = gateway().cpu_s, sum(found != expected for found, expected in zip_longest(*row(shop)))
+        bench.record(name, {"cpu_s": gateway().cpu_s - before_s, "peak_mb": gateway().peak_bytes / 1e6})
+        bench.at_most(f"{name}: wrong or missing results", wrong, 0)
+    bench.at_most("the gateway's peak memory in MB", gateway().peak_bytes / 1e6, _MEMORY_MB_MAX)

@@ -1,31 +1,29 @@
-"""Import from a real Redis while it is written, and export back: `python -m tools.growth.redis_import REDIS_SERVER`.
+"""Import from a real Redis while it is written, and export back: `python -m tools.growth.redis_import`.
 
 `zkv import --verify` must find no difference, neither with the source nor with a second server that has loaded the
 export. Redis's own digests of both servers must be equal too. Then the comparison must find a planted difference.
+It needs redis-server.
 """
 
-import argparse
-import resource
+import json
+import signal
 import subprocess
-import sys
-import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import closing
 from functools import partial
-from pathlib import Path
 from random import Random
 from typing import Any
 
 from tests.moving.redis_servers import redis_server
-from tools.criteria import report
-from tools.growth.driving import command_line, follow_import, repeating, verify_import
+from tools.harness import Bench, benchmark
+from tools.harness.loads import repeating
+from tools.harness.usage import ended_cpu_s
 from zkv.moving.redis.connection import Connection, Words
 from zkv.testing import Cluster
 
 _BATCH = 2_000
 _CYCLE = 50
-_WAIT_S = 1_800
 _LIBRARY = "#!lua name=moved\nredis.register_function('one', function() return 1 end)"
 
 
@@ -78,60 +76,44 @@ def write(redis: Connection, count: int, rounds: int) -> None:
     redis.ask_all([*changes, ("MOVE", f"key:{first + 4}", 3)], 0)
 
 
-def main() -> int:
-    """Run the import. The exit code says whether all targets are met."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("redis_server", help="path of the program")
-    parser.add_argument("--keys", type=int, default=1_000_000)
-    parser.add_argument("--writes-per-s", type=int, default=300)
-    parser.add_argument("--nodes", type=int, default=1)
-    options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder, Cluster(nodes=options.nodes) as cluster:
-        targets = _move(Path(folder), cluster, options)
-    print(f"all processes: {_cpu_s() + time.process_time():.1f} s of CPU")
-    return report(targets)
+def _follow(bench: Bench, cluster: Cluster, source: Connection, stop_writer: Callable[[], int]) -> Any:
+    """Import until the copy has caught up, stop the writer and then the import, as a user does. Returns the report."""
+    words, began_s, before_s = ("--from", f"redis://{source}", "--follow", "--json"), time.monotonic(), ended_cpu_s()
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job would pass on SIG_IGN
+    process = bench.start(cluster, "import", *words, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+    signal.signal(signal.SIGINT, previous)
+    for line in process.stderr or ():
+        bench.log(line.rstrip())
+        if line.startswith("caught up"):
+            bench.log(f"{stop_writer():,} rounds of the writer")
+            process.send_signal(signal.SIGINT)
+    moved = json.loads(process.communicate()[0])
+    bench.record("import", {"s": time.monotonic() - began_s, "command_cpu_s": ended_cpu_s() - before_s})
+    return moved
 
 
-def _move(folder: Path, cluster: Cluster, options: argparse.Namespace) -> dict[str, bool]:
-    def verified(server: Connection) -> dict[str, Any]:
-        with _measured("verify"):
-            return verify_import(cluster, f"redis://{server}")
+@benchmark
+def measure(bench: Bench, keys: int = 1_000_000, writes_per_s: int = 300, nodes: int = 1) -> None:
+    """Import, export and compare."""
+    cluster, exported = bench.cluster(nodes), bench.directory()
 
-    with redis_server(options.redis_server, folder / "source") as source:
-        fill(source, options.keys)
-        writer = partial(write, source, options.keys)
-        with _measured("import"), closing(source), repeating(writer, 10 / options.writes_per_s) as stop_writer:
-            moved = follow_import(cluster, f"redis://{source}", stop_writer)
-        there, digest = verified(source), source.ask("DEBUG", "DIGEST")
-    (folder / "back").mkdir()
-    with _measured("export"):
-        subprocess.run(command_line(cluster, "export", folder / "back" / "dump.rdb"), timeout=_WAIT_S, check=True)
-    with redis_server(options.redis_server, folder / "back") as back:
-        has_digest = back.ask("DEBUG", "DIGEST") == digest
+    def verify(name: str, server: Connection, differences: list[str]) -> None:
+        ended = bench.run(cluster, "import", "--from", f"redis://{server}", "--verify", "--json", check=False)
+        bench.record(f"comparison with the {name}", ended.figures)
+        found = json.loads(ended.output)
+        is_expected = (found["differences"], ended.code) == (differences, len(differences))
+        bench.holds(f"{name}: {found['compared']:,} keys compared, differences {found['differences']}", is_expected)
+
+    with redis_server("redis-server", bench.directory()) as source:
+        fill(source, keys)
+        with closing(source), repeating(partial(write, source, keys), 10 / writes_per_s) as stop_writer:
+            moved = _follow(bench, cluster, source, stop_writer)
+        bench.holds(f"the copy of {moved['copied']:,} keys is complete", moved["is_complete"])
+        bench.at_least("applied changes", moved["changes"], 1)
+        verify("source", source, [])
+        digest = source.ask("DEBUG", "DIGEST")
+    bench.record("export", bench.run(cluster, "export", exported / "dump.rdb").figures)
+    with redis_server("redis-server", exported) as back:
+        bench.holds("Redis gives the export the digest of the source", back.ask("DEBUG", "DIGEST") == digest)
         back.ask("SET", "rounds", "planted")
-        again = verified(back)
-    planted = ["key 'rounds' of database 0: the values differ"]
-    return {
-        f"{moved['copied']:,} keys copied, {moved['changes']:,} changes applied": moved["is_complete"]
-        and moved["changes"] > 0,
-        f"source: {there['compared']:,} keys compared, {there['different']} differences": there["code"] == 0,
-        "export: Redis has the digest of the source": has_digest,
-        f"export: {again['compared']:,} keys compared, only the planted difference": again["differences"] == planted
-        and again["code"] == 1,
-    }
-
-
-def _cpu_s() -> float:
-    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return usage.ru_utime + usage.ru_stime
-
-
-@contextmanager
-def _measured(what: str) -> Iterator[None]:
-    began_s, cpu_s = time.monotonic(), _cpu_s()
-    yield
-    print(f"{what}: {time.monotonic() - began_s:.1f} s, {_cpu_s() - cpu_s:.1f} s of CPU in the command")
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+        verify("export", back, ["key 'rounds' of database 0: the values differ"])

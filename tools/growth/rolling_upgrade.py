@@ -7,18 +7,17 @@ app and a plain queue, until the upgrade is finished. No write may be refused. A
 and job is checked.
 """
 
-import argparse
 import os
 import random
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import Annotated
 
 import pymongo
 
@@ -26,8 +25,8 @@ import zkv
 from tests.cluster.released_cluster import GATEWAYS, LAST_RELEASE, ROOT, Load, ReleasedCluster, extract_release
 from tests.cluster.waits import wait_until
 from tests.processes import importing_from_cwd
-from tools.criteria import report
 from tools.growth import upgrade_app
+from tools.harness import Bench, benchmark
 from zkv.core.client import operations as ops
 from zkv.lab.checkers.expiry import ROUNDING_NS
 from zkv.testing.gateway import replica_set_uri
@@ -162,8 +161,8 @@ class Orders:
         self.placed += 1
         assert int(count) == self.placed, f"the cached count is {int(count)} after {self.placed} orders"
 
-    def results(self) -> dict[str, bool]:
-        """Wait for the last job. Returns each result, and whether it meets its target."""
+    def judge(self, bench: Bench) -> None:
+        """Wait for the last job, and check each order and receipt."""
         with upgrade_app.app.client:
             orders = upgrade_app.orders
             wait_until(lambda: not orders.count_documents({"confirmed_by": []}), "all orders end", within_s=_WAIT_S)
@@ -172,14 +171,13 @@ class Orders:
             wrong_tenants = [tenant for tenant in tenants if not self._has_its_receipts(tenant)]
         wrong = sum(len(order.confirmed_by) != 1 for order in stored)
         pairs = Counter(f"{order.placed_by} and {order.confirmed_by[0]}" for order in stored)
-        has_all_pairs = len(pairs) == self._pairs
-        return {
-            f"orders: {len(stored):,} of {self.placed:,}": [one.number for one in stored] == list(range(self.placed)),
-            f"orders not confirmed once: {wrong}": not wrong,
-            f"orders by the releases of app and worker: {dict(pairs)}": has_all_pairs,
-            f"tenants: {len(tenants)}": set(tenants) == set(map(upgrade_app.tenant_of, range(self.placed))),
-            f"tenants with a wrong receipt or search: {wrong_tenants or 0}": not wrong_tenants,
-        }
+        bench.holds(f"all {self.placed:,} orders exist", [one.number for one in stored] == list(range(self.placed)))
+        bench.at_most("orders not confirmed once", wrong, 0)
+        bench.holds(f"orders by the releases of app and worker: {dict(pairs)}", len(pairs) == self._pairs)
+        bench.holds(
+            f"{len(tenants)} tenants exist", set(tenants) == set(map(upgrade_app.tenant_of, range(self.placed)))
+        )
+        bench.none("tenants with a wrong receipt or search", wrong_tenants)
 
     def _has_its_receipts(self, tenant: str) -> bool:
         """Whether the tenant has just its own receipts, each sent once, and finds each by its last text only."""
@@ -232,8 +230,12 @@ def upgrade_all(cluster: ReleasedCluster, bulk: Batches, missed_mb: int, wait_fo
     wait_for_loads()
 
 
-def measure(stack: ExitStack, cluster: ReleasedCluster, mb: int, missed_mb: int) -> dict[str, bool]:
-    """Fill and upgrade the cluster. Returns each result, and whether it meets its target."""
+@benchmark
+def measure(bench: Bench, mb: int = 2_000, missed_mb: Annotated[int, "written while each node is down"] = 20) -> None:
+    """Fill and upgrade the cluster, and check what the loads have written."""
+    cluster = bench.enter(ReleasedCluster(extract_release(LAST_RELEASE, bench.directory()), coordinators=3))
+    os.environ["ZKV_ADDRESS"] = ",".join(cluster.addresses())  # for the commands, the workers and the app
+    stack = bench.stack
     client = stack.enter_context(cluster.client())
     bulk, small = Batches(stack.enter_context(cluster.client()), 250, 4_000), Batches(client, 10, 100)
     last_version = subprocess.check_output(cluster.released("--version"), text=True).split()[1]
@@ -271,29 +273,9 @@ def measure(stack: ExitStack, cluster: ReleasedCluster, mb: int, missed_mb: int)
     refused, late_s = [error for load in loads for error in load.errors], expiring.late_s
     wrong, documents = bulk.count_wrong() + small.count_wrong(), len(list(notes.find()))
     miscounted, batches = jobs.count_wrong(), f"{len(bulk.sent_s):,} batches of 1 MB, {len(small.sent_s):,} small ones"
-    is_early = min(late_s) < -_ROUNDING_S
-    return {
-        f"refused writes: {refused or 0}": not refused,
-        f"documents: {documents:,} of {inserts.done:,}": documents == inserts.done,
-        f"rows with a wrong value or TTL: {wrong} ({batches})": not wrong,
-        f"{len(late_s):,} short TTLs expired {min(late_s):.3f} to {max(late_s):.1f} s late": not is_early,
-        f"jobs not counted once: {miscounted} of {jobs.queued:,}; by release: {jobs.by_release()}": not miscounted,
-        **orders.results(),
-    }
-
-
-def main() -> int:
-    """Run the upgrade. The exit code says whether all targets are met."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--mb", type=int, default=2_000)
-    parser.add_argument("--missed-mb", type=int, default=20, help="written while each node is down")
-    options = parser.parse_args()
-    with ExitStack() as stack:
-        code = extract_release(LAST_RELEASE, Path(stack.enter_context(tempfile.TemporaryDirectory())))
-        cluster = stack.enter_context(ReleasedCluster(code, coordinators=3))
-        os.environ["ZKV_ADDRESS"] = ",".join(cluster.addresses())  # for the commands, the workers and the app
-        return report(measure(stack, cluster, options.mb, options.missed_mb))
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    bench.none("refused writes", refused)
+    bench.holds(f"documents: {documents:,} of {inserts.done:,}", documents == inserts.done)
+    bench.at_most(f"rows with a wrong value or TTL, in {batches}", wrong, 0)
+    bench.at_least(f"least delay of {len(late_s):,} short TTLs, up to {max(late_s):.1f} s", min(late_s), -_ROUNDING_S)
+    bench.at_most(f"jobs not counted once, of {jobs.by_release()}", miscounted, 0)
+    orders.judge(bench)

@@ -2,20 +2,17 @@
 
 After a round, each of its orders must exist and have one mail. They are then deleted, so the data keeps its size, and
 so must memory, disk space and the CPU time for an order. The coordinator and node1 are never killed, because a restart
-would hide their growth. Another node gets all leaderships before it is killed. Linux only.
+would hide their growth. Another node gets all leaderships before it is killed.
 """
 
-import argparse
 import os
 import shutil
-import sys
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from statistics import median
-from typing import NamedTuple
+from typing import Annotated
 from uuid import UUID
 
 import psutil
@@ -23,8 +20,13 @@ import psutil
 import zkv
 from tests.cluster.waits import wait_until
 from tests.examples.running_shop import BUYERS, PRODUCTS, SOURCE, Shop, running_shop
-from tools.criteria import report
-from tools.growth.usage import Usage, disk_bytes, usage_of
+from tools.harness import Bench, Figures, benchmark
+from tools.harness.results import medians
+from tools.harness.usage import (
+    Usage,
+    disk_bytes,
+    usage_of,
+)
 from zkv.core.client import admin
 from zkv.local.health import unhealthy_reason
 
@@ -43,15 +45,6 @@ async def record_tick(txn: zkv.AsyncTransaction) -> None:
 """
 
 
-class Round(NamedTuple):
-    """What all processes of the Procfile used in a round."""
-
-    cpu_ms_per_order: float
-    memory_mb: float
-    largest_process_mb: float
-    disk_mb: float
-
-
 class Rounds:
     """Places orders at a steady rate, and checks them."""
 
@@ -61,8 +54,8 @@ class Rounds:
         self._orders, self._round_s = orders, round_s
         self._cpu_s: dict[int, float] = {}  # also of the processes that have ended
 
-    def run(self, victim: str) -> Round:
-        """Run a round. Raises AssertionError for a stale page, and for a lost or doubled order or mail."""
+    def run(self, victim: str) -> Figures:
+        """Return what all processes use in a round. A stale page, or a lost or doubled order or mail, fails it."""
         numbers = range(self.placed, self.placed + self._orders)
         wait_until(lambda: not unhealthy_reason(self._client, lag_max=1_000), "a healthy cluster", within_s=_WAIT_S)
         self._sample()
@@ -72,7 +65,8 @@ class Rounds:
         self._check_and_delete(numbers)
         memory_mb = [usage.memory_bytes / 1e6 for usage in self._sample()]
         cpu_ms = 1_000 * (sum(self._cpu_s.values()) - cpu_before_s)
-        return Round(cpu_ms / len(numbers), sum(memory_mb), max(memory_mb), disk_bytes(self._shop.data) / 1e6)
+        memory = {"memory_mb": sum(memory_mb), "largest_process_mb": max(memory_mb)}
+        return {"cpu_ms_per_order": cpu_ms / len(numbers), **memory, "disk_mb": disk_bytes(self._shop.data) / 1e6}
 
     def _buy(self, numbers: range, victim: str) -> None:
         began_s = time.monotonic()
@@ -116,51 +110,37 @@ class Rounds:
         return list(usages.values())
 
 
-def growth_targets(rounds: list[Round]) -> dict[str, bool]:
-    """Compare the last quarter of the rounds with the second. In the first, logs and caches fill."""
-    quarter, targets = len(rounds) // 4, {}
-    for name, values in zip(Round._fields, zip(*rounds, strict=True), strict=True):
-        early, late = median(values[quarter : 2 * quarter]), median(values[-quarter:])
-        targets[f"growth of {name}: from {early:.1f} to {late:.1f}"] = late <= _GROWTH_MAX * early
-    return targets
-
-
-def job_targets(client: zkv.Client, minutes: int) -> dict[str, bool]:
+def _judge_jobs(bench: Bench, client: zkv.Client, minutes: int) -> None:
     """Check that no job remains, and that each minute had one tick. The last tick may be still to come."""
     queue, documents = client.app("shop").queue("tasks:default"), client.documents("shop")
     wait_until(lambda: queue.counts() == zkv.QueueCounts(ready=0, delayed=0, claimed=0, dead=0), "no job remains")
     ticks = [tick["job"] for tick in documents.ticks.find()]
-    return {
-        "no late mail": documents.sent_mails.count_documents({}) == 0,
-        "no doubled tick": len(set(ticks)) == len(ticks),
-        f"{len(ticks)} ticks in {minutes} minutes": abs(len(ticks) - minutes) <= 1,
-    }
+    bench.at_most("late mails", documents.sent_mails.count_documents({}), 0)
+    bench.at_most("doubled ticks", len(ticks) - len(set(ticks)), 0)
+    bench.holds(f"{len(ticks)} ticks in {minutes} minutes", abs(len(ticks) - minutes) <= 1)
 
 
-def main() -> int:
-    """Run the rounds. The exit code says whether all targets are met."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("directory", type=lambda text: Path(text).resolve())
-    parser.add_argument("--rounds", type=int, default=120)
-    parser.add_argument("--round-s", type=float, default=60)
-    parser.add_argument("--orders", type=int, default=200, help="in each round")
-    options = parser.parse_args()
-    if options.rounds < len(_VICTIMS):
-        parser.error(f"--rounds must be at least {len(_VICTIMS)}, one for each process that is killed")
-    source = shutil.copytree(SOURCE, options.directory / "shop")
+@benchmark
+def measure(
+    bench: Bench,
+    directory: Path,
+    rounds: Annotated[int, "at least one for each process that is killed", range(len(_VICTIMS), 10**6)] = 120,
+    round_s: float = 60,
+    orders: Annotated[int, "in each round"] = 200,
+) -> None:
+    """Run the rounds, and compare their last quarter with the second. In the first, logs and caches fill."""
+    source = shutil.copytree(SOURCE, directory.resolve() / "shop")
     (source / "shop.py").write_text((SOURCE / "shop.py").read_text() + _SCHEDULED_TASK)
-    with running_shop(options.directory, source) as shop, zkv.connect(shop.address, timeout_s=60) as client:
-        rounds, results = Rounds(shop, client, options.orders, options.round_s), []
-        first_minute = time.time() // 60
-        for number in range(options.rounds):
-            victim = _VICTIMS[number % len(_VICTIMS)]
-            results.append(rounds.run(victim))
-            figures = ", ".join(f"{name} {value:.1f}" for name, value in results[-1]._asdict().items())
-            print(f"round {number + 1}, killed {victim}: {figures}", flush=True)
-        targets = job_targets(client, int(time.time() // 60 - first_minute)) | growth_targets(results)
-    print(f"{rounds.placed:,} orders; repeated requests: {dict(Counter(shop.failures))}")
-    return report(targets)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    shop = bench.enter(running_shop(source.parent, source))
+    client = bench.enter(zkv.connect(shop.address, timeout_s=60))
+    buying, used, first_minute = Rounds(shop, client, orders, round_s), [], time.time() // 60
+    for number in range(rounds):
+        victim = _VICTIMS[number % len(_VICTIMS)]
+        used.append(buying.run(victim))
+        bench.record(f"round {number + 1}, killed {victim}", used[-1])
+    _judge_jobs(bench, client, int(time.time() // 60 - first_minute))
+    quarter = rounds // 4
+    early, late = medians(used[quarter : 2 * quarter]), medians(used[-quarter:])
+    for name in early:
+        bench.at_most(f"growth of {name}", late[name] / early[name], _GROWTH_MAX)
+    bench.log(f"{buying.placed:,} orders; repeated requests: {dict(Counter(shop.failures))}")

@@ -8,59 +8,48 @@ zkv places the shards itself, with shorter timers and a lower `--hot`. Then the 
 The exit status is 1 if an operation has failed, an invariant is broken, or a figure is refused.
 """
 
-import argparse
-import sys
-from contextlib import ExitStack
+from collections.abc import Sequence
 from itertools import groupby
 from pathlib import Path
+from typing import Annotated
 
-from tools.scaling import plot, results
+from tools.harness import Bench, benchmark
+from tools.scaling import results
 from tools.scaling.loads import LOADS
 from tools.scaling.measurement import Measurement
+from tools.scaling.plot import draw
 from tools.scaling.rig import NODES_PER_PROCESS
-from zkv.server.process_tuning import raise_open_files_limit
 
-_USUAL = [load for load in LOADS if load not in ("hot_put", "ascending")]
-
-
-def _options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    sizes = range(NODES_PER_PROCESS, 25, NODES_PER_PROCESS)
-    parser.add_argument("--nodes", nargs="+", type=int, choices=sizes, default=[3, 12])
-    parser.add_argument("--loads", nargs="+", choices=LOADS, default=_USUAL, metavar="LOAD", help=", ".join(LOADS))
-    parser.add_argument("--rounds", type=int, default=3, help="turns of each load; their median counts")
-    parser.add_argument("--seconds", type=float, default=4, help="length of a turn")
-    parser.add_argument("--slower", type=float, help="the slow-down; by default it suits the load and two cores")
-    parser.add_argument("--quiet", type=float, default=17, help="seconds without a move before the first turn")
-    parser.add_argument("--plot", type=Path, help="the SVG file to write")
-    return parser.parse_args()
+_USUAL = tuple(load for load in LOADS if load not in ("hot_put", "ascending"))
 
 
-def main() -> int:
-    """Measure the loads, and print and draw their gains."""
-    options = _options()
-    raise_open_files_limit()
-    sizes, by_load = sorted(set(options.nodes)), dict[str, list[results.Round]]()
-    failures = []
+@benchmark
+def measure(
+    bench: Bench,
+    nodes: Annotated[Sequence[int], range(NODES_PER_PROCESS, 25, NODES_PER_PROCESS)] = (3, 12),
+    loads: Annotated[Sequence[str], LOADS] = _USUAL,
+    rounds: Annotated[int, "turns of each load; their median counts"] = 3,
+    seconds: Annotated[float, "length of a turn"] = 4,
+    slower: Annotated[float, "the slow-down; by default it suits the load and two cores"] = 0,
+    quiet: Annotated[float, "seconds without a move before the first turn"] = 17,
+    plot: Annotated[Path | None, "the SVG file to write"] = None,
+) -> None:
+    """Measure the loads, and tabulate and draw their gains."""
+    sizes, by_load = sorted(set(nodes)), dict[str, list[results.Round]]()
     for placed_by, sharing in groupby(LOADS, lambda load: LOADS[load].placed_by):
-        if loads := [load for load in sharing if load in options.loads]:
-            slower = options.slower or LOADS[loads[0]].slower * max(sizes[-1], 12)
-            with ExitStack() as stack:
-                measurement = Measurement(stack, sizes, placed_by, slower, options.quiet)
-                measurement.place()
-                for group in [list(some) for _, some in groupby(loads, lambda load: LOADS[load].group)]:
-                    by_load |= dict.fromkeys(group, measurement.rounds(group, options.rounds, options.seconds))
-            failures += measurement.failures
-    tables = results.tables(by_load, sizes)
-    print("", tables, *failures, sep="\n")
-    if options.plot:
+        if chosen := [load for load in sharing if load in loads]:
+            with bench.scope():
+                slow_down = slower or LOADS[chosen[0]].slower * max(sizes[-1], 12)
+                measurement = Measurement(bench, sizes, placed_by, slow_down)
+                measurement.place(quiet)
+                for group in [list(some) for _, some in groupby(chosen, lambda load: LOADS[load].group)]:
+                    by_load |= dict.fromkeys(group, measurement.rounds(group, rounds, seconds))
+    for table in results.tables(by_load, sizes):
+        bench.add_table(table)
+        bench.none(f"{table[0][0]}: refused figures", [row[0] for row in table if "refused" in row])
+    if plot:
         gains = {
-            LOADS[load].title: [results.gain(rounds, load, nodes, sizes[0]) for nodes in sizes]
-            for load, rounds in by_load.items()
+            LOADS[load].title: [results.gain(own, load, size, sizes[0]) for size in sizes]
+            for load, own in by_load.items()
         }
-        plot.draw(gains, sizes, options.plot)
-    return int(bool(failures) or "refused" in tables)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+        draw(gains, sizes, plot)

@@ -1,13 +1,14 @@
 """Callers that repeat an operation for the time of a turn."""
 
 import asyncio
-import sys
 from collections.abc import Awaitable, Callable
+from itertools import count, takewhile
 from typing import Protocol
 
 import zkv
 from tools.application.oltp.data import RolledBack
-from tools.application.oltp.invariants import Outcomes
+from tools.application.oltp.invariants import Outcomes, outcome_of
+from tools.harness.loads import run_callers
 
 NextCall = Callable[[], tuple[str, Awaitable[object]]]  # returns the name of an operation, and its call
 
@@ -36,32 +37,13 @@ class Callers:
         """Begin calls until `end` is set, and return when all have ended."""
         outcomes = Outcomes()
 
-        async def repeat() -> None:
-            while not end.is_set():
-                name, call = self._next_call()
-                outcomes[name, await _outcome(call)] += 1
+        async def attempt(_: int) -> None:
+            (name, call), outcome = self._next_call(), "done"
+            try:
+                await call
+            except (RolledBack, zkv.ZkvError) as error:
+                outcome = outcome_of(error)
+            outcomes[name, outcome] += 1
 
-        await asyncio.gather(*[repeat() for _ in range(self._count)])
+        await run_callers(self._count, attempt, takewhile(lambda _: not end.is_set(), count()))
         return outcomes
-
-
-async def _outcome(call: Awaitable[object]) -> str:
-    try:
-        await call
-    except RolledBack:
-        return "rolled back"
-    except zkv.ZkvError as error:
-        print(f"{error!r:.300}", file=sys.stderr)
-        return "failed" if getattr(error, "effect", "") == "none" else "unknown"
-    return "done"
-
-
-async def for_each(count: int, call: Callable[[int], Awaitable[object]], at_once: int = 48) -> None:
-    """Await `call` with each number below `count`."""
-    numbers = iter(range(count))
-
-    async def take() -> None:
-        for number in numbers:
-            await call(number)
-
-    await asyncio.gather(*[take() for _ in range(at_once)])

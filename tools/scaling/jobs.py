@@ -8,17 +8,14 @@ The worker's clock is as slow as the nodes. Otherwise, what it has read ahead wo
 
 import asyncio
 import os
-import subprocess
-import sys
-import tempfile
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
 from tools.application.oltp.invariants import Outcomes
-from tools.scaling.callers import for_each
+from tools.harness import Bench
+from tools.harness.loads import run_callers
 from tools.scaling.loads import CALLERS, TIMEOUT_S, Task
 from tools.scaling.shop import Shop
 from zkv.client.queues import blocking as queues
@@ -30,11 +27,11 @@ _POLL_S: Final = 0.02
 
 
 class Jobs:
-    """Starts a worker, which ends with `stack`."""
+    """Starts a worker."""
 
-    def __init__(self, stack: ExitStack, task: Task) -> None:
+    def __init__(self, bench: Bench, task: Task) -> None:
         self._shop = Shop(task.address, has_tenants=task.has_tenants)
-        self._gate = gate = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="zkv-gate-")))
+        self._gate = gate = bench.directory()
         self._added = 0
         self._warm_up = _WARM_UP if task.has_tenants else 2 * CALLERS
         for name in ("arrived", "passed"):
@@ -42,17 +39,14 @@ class Jobs:
         command = f"-m zkv worker {__name__}:app --concurrency {CALLERS} --lease 1h --address {task.address}"
         variables = {"SCALING_GATE": str(gate), "SCALING_TENANTS": "1" * task.has_tenants}
         variables["SCALING_SLOWER"] = str(task.slower)
-        log = stack.enter_context((gate / "log").open("w"))
-        self._worker = worker = subprocess.Popen(
-            [sys.executable, *command.split()], env=os.environ | variables, stdout=log, stderr=log
-        )
-        stack.callback(worker.wait)
-        stack.callback(worker.kill)
+        log = bench.enter((gate / "log").open("w"))
+        self._worker = bench.python(*command.split(), env=variables, stdout=log, stderr=log)
+        bench.stack.callback(self._worker.kill)  # its jobs would wait at the gate
 
     async def prepare(self) -> None:
         """Replace the finished jobs. Before the first turn, let the worker fill its caches."""
         commits = (max(self._count("passed"), self._warm_up) + _BACKLOG - self._added) // _AT_ONCE
-        await for_each(commits, lambda _: self._shop.add_jobs(_AT_ONCE))
+        await run_callers(CALLERS, lambda _: self._shop.add_jobs(_AT_ONCE), range(commits))
         self._added += max(commits, 0) * _AT_ONCE
         if not self._count("passed"):
             await self._open_during(self._until(lambda: self._count("passed") >= self._warm_up))

@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple
 
-import msgspec
+from tools.application.oltp.invariants import Outcomes
 
 TIMEOUT_S: Final = 60
 CALLERS: Final = 48  # of each process
@@ -37,7 +37,7 @@ LOADS: Final = {
 }
 
 
-class Task(msgspec.Struct, frozen=True):
+class Task(NamedTuple):
     """Asks a process to prepare for a turn. All clusters have the same number of `warehouses`."""
 
     load: str
@@ -51,15 +51,15 @@ class Task(msgspec.Struct, frozen=True):
         return bool(LOADS[self.load].over)
 
 
-class Result(msgspec.Struct, frozen=True):
+class Result(NamedTuple):
     """A turn of one process: its operations by name and outcome, and the CPU time of its busiest process.
 
     An outcome is "done", "rolled back", "failed" or "unknown".
     """
 
-    outcomes: list[tuple[str, str, int]]
+    outcomes: Outcomes
     cpu_s: float
 
-    def count(self, *outcomes: str) -> int:
+    def ended(self, *outcomes: str) -> int:
         """Return the number of operations that had one of these outcomes."""
-        return sum(count for _, outcome, count in self.outcomes if outcome in outcomes)
+        return sum(count for (_, outcome), count in self.outcomes.items() if outcome in outcomes)

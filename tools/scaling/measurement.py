@@ -1,14 +1,15 @@
 """Lets zkv place the shards for one load, and then gives each load, cluster and number of callers its turns."""
 
 import asyncio
-import multiprocessing
 import os
 import time
 from contextlib import ExitStack
+from functools import partial
 from operator import sub
-from statistics import mean, median
 from typing import Final
 
+from tools.harness import Bench
+from tools.harness.results import quantile
 from tools.scaling import rows, shop, warehouses
 from tools.scaling.loads import LOADS, Task
 from tools.scaling.results import Cell, Round, Turn
@@ -21,7 +22,7 @@ _REST_SAMPLES: Final = 3
 _REST_S: Final = 1.0
 
 
-def _spin() -> None:
+def _spin(_: Bench) -> None:
     os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
     parent = os.getppid()
     while os.getppid() == parent:
@@ -29,22 +30,20 @@ def _spin() -> None:
 
 
 class Measurement:
-    """Starts a cluster of each size. `failures` describes the failed operations and the broken invariants.
+    """Starts a cluster of each size.
 
     A process with the lowest priority spins on each core, because a core that has been idle is slower. The CPU time of
     these processes is what the machine had left.
     """
 
-    def __init__(self, stack: ExitStack, sizes: list[int], placed_by: str, slower: float, quiet_s: float) -> None:
-        self.failures: list[str] = []
-        self._quiet_s = quiet_s
+    def __init__(self, bench: Bench, sizes: list[int], placed_by: str, slower: float) -> None:
+        self._bench = bench
         self._spinners = []
         for _ in os.sched_getaffinity(0):
-            spinner = multiprocessing.get_context("fork").Process(target=_spin, daemon=True)
-            spinner.start()
-            stack.callback(spinner.kill)
-            self._spinners.append(spinner.pid or 0)
-        self._rigs = {nodes: Rig(stack, nodes) for nodes in sizes}
+            spinner = bench.process(_spin).process
+            bench.stack.callback(spinner.kill)
+            self._spinners.append(spinner.pid)
+        self._rigs = {nodes: Rig(bench, nodes) for nodes in sizes}
         self._placed_by = placed_by
         self._slower = slower
         self._cores_at_rest: dict[int, float] = {}
@@ -59,17 +58,15 @@ class Measurement:
         for cell in cells:
             self._warm_up(cell)
         self._measure_rest()
-        found = []
-        for number in range(count):  # the order alternates, so that a trend of the machine favours no cell
-            found.append({cell: self._turn(cell, seconds) for cell in cells[:: -1 if number % 2 else 1]})
+        turns = self._bench.rounds({str(cell): partial(self._turn, cell, seconds) for cell in cells}, count)
         for rig in self._rigs.values():
             self._check(rig, loads)
-        return found
+        return [dict(zip(cells, one_round, strict=True)) for one_round in zip(*turns.values(), strict=True)]
 
     def _task(self, load: str, rig: Rig) -> Task:
         return Task(load, rig.cluster.address, _WAREHOUSES_PER_NODE * max(self._rigs), self._slower)
 
-    def place(self) -> None:
+    def place(self, quiet_s: float) -> None:
         """Create the data, and let zkv place its shards. They then stay. A hash table needs no load for that."""
         load, rigs = self._placed_by, list(self._rigs.values())
         for rig in rigs:
@@ -82,7 +79,7 @@ class Measurement:
             for rig in rigs:
                 rig.control.set(is_placing=True)
                 stack.callback(rig.control.set)
-            took_s = wait_for_rest(rigs, self._quiet_s, _PLACING_S_MAX)
+            took_s = wait_for_rest(rigs, quiet_s, _PLACING_S_MAX)
             print("shards still move" if took_s is None else f"shards are placed after {took_s:.0f} s", flush=True)
             for rig in loaded:
                 print(f"  {len(rig.nodes)} nodes: {rig.spread()}", flush=True)
@@ -109,7 +106,7 @@ class Measurement:
             before, began = {nodes: rig.cpu_s() for nodes, rig in self._rigs.items()}, time.monotonic()
             time.sleep(_REST_S)
             for nodes, rig in self._rigs.items():
-                cores = median(map(sub, rig.cpu_s(), before[nodes])) / (time.monotonic() - began)
+                cores = quantile([*map(sub, rig.cpu_s(), before[nodes])], 0.5) / (time.monotonic() - began)
                 self._cores_at_rest[nodes] = min(cores, self._cores_at_rest.get(nodes, cores))
         for rig in self._rigs.values():
             rig.control.set()
@@ -126,12 +123,12 @@ class Measurement:
             time.sleep(seconds)
         after, left_s, took = rig.cpu_s(), cpu_s_of(*self._spinners) - left_s, time.monotonic() - began
         rig.control.set()
-        last, done = sample(rig.client), sum(result.count("done", "rolled back") for result in results)
+        last, done = sample(rig.client), sum(result.ended("done", "rolled back") for result in results)
         used = [((end - start) / took - at_rest) * slower for start, end in zip(before, after, strict=True)]
         turn = Turn(
             per_s=done / took * slower / max(*used, 1),  # a node still owes the sleep for its last batch
             busiest=max(used),
-            mean=mean(used),
+            mean=sum(used) / len(used),
             machine=1 - left_s / took / len(self._spinners),
             client=max(result.cpu_s for result in results) / took,
             messages=usage(first, last, done / (last.at - first.at), load_cpu=0, replicas=1).messages_per_op,
@@ -142,9 +139,8 @@ class Measurement:
     def _check(self, rig: Rig, loads: list[str]) -> None:
         for load in sorted({self._placed_by, *loads} & rig.outcomes.keys()):
             outcomes, where = rig.outcomes.pop(load), f"{load} on {len(rig.nodes)} nodes"
-            if failed := sum(count for (_, outcome), count in outcomes.items() if outcome in ("failed", "unknown")):
-                self.failures.append(f"{where}: {failed} operations have failed")
+            failed = sum(count for (_, outcome), count in outcomes.items() if outcome in ("failed", "unknown"))
+            self._bench.at_most(f"{where}: failed operations", failed, 0)
             if LOADS[load].group == "tpcc":
                 broken = asyncio.run(warehouses.broken_invariants(self._task(load, rig), outcomes))
-                self.failures += [f"{where}: the invariant '{name}' is broken" for name in broken]
-                print(f"  {where}: {len(broken)} invariants are broken", flush=True)
+                self._bench.none(f"{where}: broken invariants", broken)

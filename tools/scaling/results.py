@@ -1,8 +1,8 @@
 """Computes rates and gains from the turns, and refuses those that do not show the limit of the nodes."""
 
-from statistics import median
 from typing import Final, NamedTuple
 
+from tools.harness.results import quantile
 from tools.scaling.loads import LOADS
 
 MACHINE_MAX: Final = 0.85  # of all cores
@@ -58,7 +58,7 @@ def figure(rounds: list[Round], cell: Cell, over: Cell | None = None) -> float |
     for turns in rounds:
         if not turns[cell].refusal and (over is None or not turns[over].refusal):
             values.append(turns[cell].per_s / (1 if over is None else turns[over].per_s))
-    return median(values) if 2 * len(values) > len(rounds) else None
+    return quantile(values, 0.5) if 2 * len(values) > len(rounds) else None
 
 
 def gain(rounds: list[Round], load: str, nodes: int, first: int, *, same_callers: bool = False) -> float | None:
@@ -66,8 +66,8 @@ def gain(rounds: list[Round], load: str, nodes: int, first: int, *, same_callers
     return figure(rounds, Cell(load, nodes, nodes), Cell(load, first, nodes if same_callers else first))
 
 
-def tables(by_load: dict[str, list[Round]], sizes: list[int]) -> str:
-    """Return tables in Markdown: the rates and gains, and the rates with tenants over those without."""
+def tables(by_load: dict[str, list[Round]], sizes: list[int]) -> list[list[list[str]]]:
+    """Return two tables: the rates and gains, and the rates with tenants over those without."""
     first, *larger = sizes
     rates = [["operations a second", *[f"{nodes} nodes" for nodes in sizes]]]
     rates[0] += [f"{nodes} over {first}{how}" for nodes in larger for how in ("", ", same callers")]
@@ -79,13 +79,8 @@ def tables(by_load: dict[str, list[Round]], sizes: list[int]) -> str:
         rates.append([title, *row])
         if over in by_load:
             ratios.append([title, *[_shown(figure(rounds, Cell(load, n, n), Cell(over, n, n))) for n in sizes]])
-    return "\n\n".join(_markdown(rows) for rows in (rates, ratios) if len(rows) > 1)
+    return [rates, ratios]
 
 
 def _shown(value: float | None, form: str = ".2f") -> str:
     return "refused" if value is None else format(float(f"{value:.3g}"), form)
-
-
-def _markdown(rows: list[list[str]]) -> str:
-    head, *lines = [f"| {' | '.join(row)} |" for row in rows]
-    return "\n".join([head, "|---" * len(rows[0]) + "|", *lines])

@@ -1,20 +1,20 @@
 """One cluster of slowed nodes, and the processes that send its loads."""
 
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from tools.harness import Bench, Remote
 from tools.scaling.loads import TIMEOUT_S, Result, Task
+from tools.scaling.sender import Sender
 from tools.scaling.slowed import Control
 from zkv import limits
 from zkv.core.client import admin
 from zkv.core.shard.descriptor import leader_of
 from zkv.lab.bench.resource_usage import cpu_s_of
-from zkv.lab.bench.worker import Worker
 from zkv.testing import Cluster
 
 NODES_PER_PROCESS: Final = 3  # so many nodes get one load process
@@ -46,14 +46,14 @@ class Spread(NamedTuple):
 class Rig:
     """Starts a cluster whose nodes count as separate machines. `outcomes` adds up those of all turns, by load."""
 
-    def __init__(self, stack: ExitStack, nodes: int, haste: int = HASTE) -> None:
-        self._stack = stack
-        path = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="zkv-scaling-")), "control")
+    def __init__(self, bench: Bench, nodes: int, haste: int = HASTE) -> None:
+        self._bench = bench
+        path = bench.directory() / "control"
         self.control = Control(path)
-        self.cluster = stack.enter_context(_SlowedCluster(nodes, path, haste))
-        self.client = stack.enter_context(self.cluster.client(timeout_s=TIMEOUT_S))
+        self.cluster = bench.enter(_SlowedCluster(nodes, path, haste))
+        self.client = bench.client(self.cluster, TIMEOUT_S)
         self.outcomes: dict[str, Counter[tuple[str, str]]] = {}
-        self._workers: list[Worker] = []
+        self._workers: list[Remote[Sender]] = []
         for request in (
             admin.set_election_time(_ELECTION_S),
             admin.set_gathering(is_on=False),
@@ -72,29 +72,24 @@ class Rig:
         """Return the CPU time that each node has used."""
         return [cpu_s_of(self.cluster.pid(node)) for node in self.nodes]
 
-    def warm(self, task: Task, processes: int) -> list[Worker]:
+    def warm(self, task: Task, processes: int) -> list[Remote[Sender]]:
         """Return so many load processes, when they are ready for a turn of this load."""
         while len(self._workers) < processes:
-            self._workers.append(self._stack.enter_context(Worker("tools.scaling.sender", end_s=5)))
-        workers = self._workers[:processes]
-        for worker in workers:
-            worker.send(task)
-        for worker in workers:
-            worker.receive(str)
-        return workers
+            self._workers.append(self._bench.process(Sender))
+        for ready in [worker.submit(Sender.prepare, task) for worker in self._workers[:processes]]:
+            ready()
+        return self._workers[:processes]
 
     @contextmanager
-    def sending(self, load: str, workers: list[Worker]) -> Iterator[list[Result]]:
+    def sending(self, load: str, workers: list[Remote[Sender]]) -> Iterator[list[Result]]:
         """Send the load during the block. Afterwards, all calls have ended, and the list has each process's result."""
         results: list[Result] = []
         for worker in workers:
-            worker.send("begin")
+            worker.call(Sender.begin)
         yield results
-        for worker in workers:
-            worker.send("end")
-        results += [worker.receive(Result) for worker in workers]
+        results += [result() for result in [worker.submit(Sender.end) for worker in workers]]
         for result in results:
-            self.outcomes.setdefault(load, Counter()).update({(name, how): n for name, how, n in result.outcomes})
+            self.outcomes.setdefault(load, Counter()).update(result.outcomes)
 
     def places(self) -> dict[int, object]:
         """Return the replicas and the leader of each shard."""

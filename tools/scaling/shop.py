@@ -6,7 +6,8 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Final
 
 import zkv
-from tools.scaling.callers import Callers, for_each
+from tools.harness.loads import run_callers
+from tools.scaling.callers import Callers
 from tools.scaling.loads import CALLERS, TIMEOUT_S, Task
 
 TENANTS: Final = 1_000
@@ -66,7 +67,7 @@ class Shop:
 async def create(address: str) -> None:
     """Create the tenants."""
     shop = Shop(address, has_tenants=True)
-    await for_each(TENANTS, shop.sign_up)
+    await run_callers(CALLERS, shop.sign_up, range(TENANTS))
     await shop.app.client.close()
 
 
@@ -74,5 +75,5 @@ async def callers(task: Task) -> Callers:
     """Return the callers of one process, which then knows all tenants."""
     shop = Shop(task.address, has_tenants=task.has_tenants)
     await shop.order(0)
-    await for_each(TENANTS if task.has_tenants else CALLERS, shop.order)
+    await run_callers(CALLERS, shop.order, range(TENANTS if task.has_tenants else CALLERS))
     return Callers(CALLERS, lambda: ("order", shop.order(random.randrange(TENANTS))))

@@ -14,8 +14,9 @@ import zkv
 from tools.application.oltp import transactions
 from tools.application.oltp.data import ITEMS, Data, Row, Tables
 from tools.application.oltp.invariants import Outcomes, invariants
-from tools.scaling.callers import Callers, for_each
-from tools.scaling.loads import TIMEOUT_S, Task
+from tools.harness.loads import run_callers
+from tools.scaling.callers import Callers
+from tools.scaling.loads import CALLERS, TIMEOUT_S, Task
 
 _TABLES: Final = ("item", "warehouse", "stock", "history", "district", "customer", "orders", "new_order")
 _TERMINALS: Final = 9  # of each process
@@ -53,7 +54,7 @@ class Warehouses:
                         await transactions.run_async(transactions.fill(self._collection, table, own))
 
         if self._has_tenants:
-            await for_each(self.data.warehouses, fill_tenant, at_once=4)
+            await run_callers(4, fill_tenant, range(self.data.warehouses))
             return
         for table, rows in tables.items():
             await transactions.run_async(transactions.fill(self._collection, table, rows))
@@ -144,5 +145,5 @@ async def broken_invariants(task: Task, outcomes: Outcomes) -> list[str]:
 async def callers(task: Task) -> Callers:
     """Return the terminals of one process."""
     warehouses = Warehouses(task)
-    await for_each(task.warehouses, warehouses.look_up)
+    await run_callers(CALLERS, warehouses.look_up, range(task.warehouses))
     return Callers(_TERMINALS, warehouses.next_call)

@@ -8,9 +8,9 @@ from typing import Any
 import pymongo
 
 import zkv
-from tools.survey.documents import DATABASE, with_tickets
-from tools.survey.rows import Row, ids
-from tools.survey.stores import TIMEOUT_S, Store
+from tools.harness.rows import Row
+from tools.harness.stores import TIMEOUT_S, Store
+from tools.survey.documents import DATABASE, ids, with_tickets
 
 
 @cache
@@ -21,9 +21,9 @@ def _connected(store: Store) -> tuple[asyncio.AbstractEventLoop, Any]:
         return pymongo.AsyncMongoClient[Any](store.mongo_uri, w="majority")
 
     with_tickets(store)
-    loop = store.stack.enter_context(asyncio.Runner()).get_loop()
+    loop = store.bench.enter(asyncio.Runner()).get_loop()
     client = loop.run_until_complete(connect())
-    store.stack.callback(lambda: loop.run_until_complete(client.close()))
+    store.bench.stack.callback(lambda: loop.run_until_complete(client.close()))
     return loop, client.documents(DATABASE) if store.is_zkv else client[DATABASE]
 
 

@@ -1,34 +1,30 @@
 """The command `zkv`, beside redis-cli and the tools of MongoDB. Each time includes the start of the program."""
 
 import json
-import subprocess
 import sys
 from collections.abc import Callable
 from functools import cache, partial
 from typing import Any
 
+from tools.harness.rows import Prepared, Row
+from tools.harness.stores import Store
 from tools.survey.documents import DATABASE, by_own_client, tickets, with_tickets
 from tools.survey.redis_commands import with_values
-from tools.survey.rows import Prepared, Row
-from tools.survey.stores import Store
 from tools.survey.web import TABLE, with_rows
 
 
-def _lines(command: list[str], given: bytes = b"") -> list[bytes]:
-    done = subprocess.run(command, input=given, capture_output=True)
-    if done.returncode:
-        raise RuntimeError(f"{command} has failed: {done.stderr.decode()}")
-    return done.stdout.splitlines()
+def _lines(store: Store, command: list[str], given: str = "") -> list[str]:
+    return store.bench.output(*command, given=given).splitlines()
 
 
-def _zkv(store: Store, words: str, given: bytes = b"") -> list[bytes]:
-    return _lines([sys.executable, "-m", "zkv", *words.split(), "--address", store.cluster.address], given)
+def _zkv(store: Store, words: str, given: str = "") -> list[str]:
+    return _lines(store, [sys.executable, "-m", "zkv", *words.split(), "--address", store.cluster.address], given)
 
 
-def _keys(of_redis: str, of_zkv: str, answer: Callable[[list[bytes]], Any]) -> Row:
+def _keys(of_redis: str, of_zkv: str, answer: Callable[[list[str]], Any]) -> Row:
     def on_redis(store: Store) -> Any:
         with_values(store)
-        return answer(_lines(["redis-cli", "-u", store.redis_url, *of_redis.split()]))
+        return answer(_lines(store, ["redis-cli", "-u", store.redis_url, *of_redis.split()]))
 
     def on_zkv(store: Store) -> Any:
         with_rows(store)
@@ -37,10 +33,12 @@ def _keys(of_redis: str, of_zkv: str, answer: Callable[[list[bytes]], Any]) -> R
     return {"redis": on_redis, "command": on_zkv}
 
 
-def _move(store: Store, direction: str, collection: str, given: bytes = b"") -> list[bytes]:
+def _move(store: Store, direction: str, collection: str, given: str = "") -> list[str]:
     if store.is_zkv:
         return _zkv(store, f"{direction} --documents {DATABASE}.{collection}", given)
-    return _lines([f"mongo{direction}", "--uri", store.mongo_uri, "--db", DATABASE, "--collection", collection], given)
+    return _lines(
+        store, [f"mongo{direction}", "--uri", store.mongo_uri, "--db", DATABASE, "--collection", collection], given
+    )
 
 
 def _export(store: Store) -> int:
@@ -49,9 +47,9 @@ def _export(store: Store) -> int:
 
 
 @cache
-def _file(count: int) -> bytes:
+def _file(count: int) -> str:
     dated = partial(json.dumps, default=lambda time: {"$date": f"{time.isoformat()}Z"})
-    return "\n".join(map(dated, tickets.__wrapped__(count))).encode()
+    return "\n".join(map(dated, tickets.__wrapped__(count)))
 
 
 def _import(store: Store) -> Prepared:

@@ -1,5 +1,6 @@
 """Documents as dicts: through zkv's Python client, through its gateway, and on MongoDB."""
 
+from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 from functools import cache
 from random import Random
@@ -7,8 +8,8 @@ from typing import Any, Final
 
 import pymongo
 
-from tools.survey.rows import Call, Prepared, Row, ids, on_each, require
-from tools.survey.stores import Store, filled
+from tools.harness.rows import Call, Prepared, Row, filled, on_each
+from tools.harness.stores import Store
 
 DATABASE: Final = "desk"
 _STARTS: Final = ("pri", "net", "log", "pay", "mai", "dis")
@@ -38,10 +39,15 @@ def tickets(count: int) -> list[dict[str, Any]]:
     ]
 
 
+def ids(found: Iterable[Mapping[str, Any]]) -> list[Any]:
+    """Return the ids of documents, in their order."""
+    return [one["_id"] for one in found]
+
+
 @cache
 def by_pymongo(store: Store) -> Any:
     """Return the database of the survey through pymongo."""
-    return store.stack.enter_context(pymongo.MongoClient[Any](store.mongo_uri, w="majority"))[DATABASE]
+    return store.mongo[DATABASE]
 
 
 @cache
@@ -120,7 +126,6 @@ def in_new_collection(stored: list[dict[str, Any]], work: Call, index: Any = "ag
 
 
 def _upserts(collection: Any, count: int) -> Any:
-    require(collection, "bulk_write")
     changes = [pymongo.UpdateOne({"_id": n * 4}, {"$set": {"x": n}}, upsert=True) for n in range(count)]
     return collection.bulk_write(changes).upserted_count
 

@@ -5,8 +5,8 @@ from typing import Any, Final
 
 import redis
 
-from tools.survey.rows import Call, Row, on_each
-from tools.survey.stores import TIMEOUT_S, Store, filled
+from tools.harness.rows import Call, Row, filled, on_each
+from tools.harness.stores import TIMEOUT_S, Store
 
 _SCRIPT: Final = "local n = redis.call('incr', KEYS[1]) redis.call('pexpire', KEYS[1], 60000) return n > 0"
 _LARGE: Final = b"x" * 500_000
@@ -20,7 +20,7 @@ def _count_after_change(r: Any) -> Any:
 @filled
 def with_values(store: Store) -> Any:
     """Return a client of a database with `size` strings, and with values of each type that have as many members."""
-    r: Any = store.stack.enter_context(redis.from_url(store.redis_url, socket_timeout=TIMEOUT_S))
+    r: Any = store.bench.enter(redis.from_url(store.redis_url, socket_timeout=TIMEOUT_S))
     for first in range(0, store.size, 1_000):
         some = range(first, min(first + 1_000, store.size))
         r.mset({f"k{n}": n for n in some})

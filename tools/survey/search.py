@@ -5,9 +5,9 @@ from itertools import accumulate
 from random import Random
 from typing import Any, Final
 
-from tools.survey.documents import by_own_client, in_new_collection
-from tools.survey.rows import Call, Row, ids, on_each, require
-from tools.survey.stores import Store, filled
+from tools.harness.rows import Call, Row, filled, on_each
+from tools.harness.stores import Store
+from tools.survey.documents import by_own_client, ids, in_new_collection
 
 _BEST: Final = 20
 _TEXT: Final = [("body", "text")]
@@ -48,7 +48,6 @@ def _table(store: Store) -> Any:
 @filled
 def _collection(store: Store) -> Any:
     collection = by_own_client(store).notes
-    require(collection, "search")
     collection.create_index(_TEXT)
     collection.insert_many(notes(store.size * 5 // 2))
     return collection

@@ -8,9 +8,9 @@ from typing import Any
 from bson import CodecOptions
 from pydantic import BaseModel
 
+from tools.harness.rows import Call, Prepared, Row, filled, on_each
+from tools.harness.stores import Store
 from tools.survey.documents import by_own_client, tickets
-from tools.survey.rows import Call, Prepared, Row, on_each
-from tools.survey.stores import Store, filled
 
 
 class Note(BaseModel):

@@ -6,8 +6,8 @@ from http.client import HTTPConnection
 from typing import Any, Final
 
 import zkv
-from tools.survey.rows import Call, Row
-from tools.survey.stores import TIMEOUT_S, Store, filled
+from tools.harness.rows import Call, Row, filled
+from tools.harness.stores import TIMEOUT_S, Store
 
 TABLE: Final = "rows"
 _KEYS: Final = f"/v1/tables/{TABLE}/keys"
@@ -30,7 +30,7 @@ class _Http:
     def __init__(self, store: Store) -> None:
         with_rows(store)
         self._connection = HTTPConnection(store.cluster.http_url.removeprefix("http://"), timeout=TIMEOUT_S)
-        store.stack.callback(self._connection.close)
+        store.bench.stack.callback(self._connection.close)
 
     def __call__(self, method: str, path: str, body: bytes | None = None, accept: str = "*/*") -> bytes:
         self._connection.request(method, path, body, {"Accept": accept})

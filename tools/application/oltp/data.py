@@ -17,7 +17,6 @@ INDEXES: Final = {  # the first index of each table is unique
     "customer": [["district", "last", "first"]],
     "orders": [["district", "number"], ["customer", "number"]],
     "new_order": [["district", "number"]],
-    "holder": [["name"]],
 }
 
 Row = dict[str, Any]

@@ -1,12 +1,21 @@
 """What must hold in the tables after any serial order of the transactions."""
 
+import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from tools.application.oltp.data import ITEMS, Data, Row, Tables
+from tools.application.oltp.data import ITEMS, Data, RolledBack, Row, Tables
 
 Outcomes = Counter[tuple[str, str]]  # the number of transactions by name and outcome
 Checks = Iterator[tuple[str, bool]]
+
+
+def outcome_of(error: Exception) -> str:
+    """Return the outcome of an operation that has raised this error, and print an unwanted one."""
+    if isinstance(error, RolledBack):
+        return "rolled back"
+    print(f"{error!r:.300}", file=sys.stderr)
+    return "failed" if getattr(error, "effect", "") == "none" or getattr(error, "sqlstate", "") else "unknown"
 
 
 def invariants(data: Data, tables: Tables, outcomes: Outcomes) -> Checks:
@@ -24,10 +33,6 @@ def invariants(data: Data, tables: Tables, outcomes: Outcomes) -> Checks:
         yield took_effect_once("new_order", len(tables["orders"]) - len(tables["customer"]))
         yield from _of_districts(tables)
         yield from _of_lines(data, tables)
-    if "holder" in tables:
-        accounts = tables["savings"] + tables["checking"]
-        yield "SmallBank's total", _sums(accounts, "balance").total() == _sums(accounts, "entered").total()
-        yield "no savings are overdrawn", all(row["balance"] >= 0 for row in tables["savings"])
 
 
 def _of_districts(tables: Tables) -> Checks:

@@ -3,8 +3,8 @@
 import asyncio
 import json
 from collections.abc import Callable, Iterable
-from contextlib import ExitStack
 from decimal import Decimal
+from functools import cache, partial
 from importlib import import_module
 from typing import Any, Final
 
@@ -13,32 +13,33 @@ from bson import Decimal128
 from bson.codec_options import TypeDecoder, TypeRegistry
 
 import zkv
-from tools.application.on_mongodb import ReplicaSet
-from tools.application.on_postgres import WithStandbys
 from tools.application.pages import data
 from tools.application.pages.data import ABSENT, MONTHS, NEWEST, OWN, TOP, Invoice
-from zkv.testing import Cluster
+from tools.harness.rows import Prepared, Row, filled
+from tools.harness.stores import Store
 
 Pages = dict[str, Callable[[], Any]]
+_OF_ZKV: Final = ("trips", "check", "insert")
+PAGES: Final = ("one", "miss", "list", "count", "sums", "top", "unindexed", "export", *_OF_ZKV)
+_QUICK: Final = ("one", "miss", "list", "trips")  # a turn calls each of these ten times
 _WRITTEN: Final = 1_000  # invoices of the pages `insert` and `check`
 _TABLE: Final = """CREATE TABLE invoice (
     id uuid PRIMARY KEY, account int, customer int, state text, made timestamptz, total numeric,
     lines jsonb, note text)"""
 
 
-def on_zkv(stack: ExitStack, stored: list[Invoice]) -> Pages:
+def on_zkv(store: Store, stored: list[Invoice]) -> Pages:
     """Use a typed collection, as the manual does. The sums go through `raw`, so that each release can run them."""
-    cluster = stack.enter_context(Cluster())
-    client = stack.enter_context(cluster.client(timeout_s=60))
+    client = store.client
     invoices = client.app("pages").collection("invoices", Invoice, indexes=[zkv.Index(data.INDEX)])
     invoices.insert_many(stored)
     second = client.app("second")
     checked = second.collection("checked", Invoice, indexes=[zkv.Index(data.INDEX)])
     checked.insert_many(stored[:_WRITTEN])
     client.documents("second").collection("trips", data.Trip).insert_many(data.trips(50))
-    loop, awaited = stack.enter_context(asyncio.Runner()), zkv.AsyncApp("second", cluster.address, timeout_s=60)
+    loop, awaited = store.bench.enter(asyncio.Runner()), zkv.AsyncApp("second", store.address, timeout_s=60)
     trips, numbers = awaited.collection("trips", data.Trip), iter(range(10**9))
-    stack.callback(lambda: loop.run(awaited.client.close()))
+    store.bench.stack.callback(lambda: loop.run(awaited.client.close()))
 
     def insert() -> int:
         new = client.documents("third").collection(f"new{next(numbers)}", Invoice)
@@ -66,12 +67,12 @@ class _Decimals(TypeDecoder):
         return value.to_decimal()
 
 
-def on_mongodb(stack: ExitStack, stored: list[Invoice]) -> Pages:
+def on_mongodb(store: Store, stored: list[Invoice]) -> Pages:
     """Make the models of the dicts that pymongo returns."""
     registry = TypeRegistry([_Decimals()], fallback_encoder=Decimal128)
     options: dict[str, Any] = {"w": "majority", "tz_aware": True, "uuidRepresentation": "standard"}
-    client = pymongo.MongoClient[Any](ReplicaSet(stack).address, type_registry=registry, **options)
-    invoices = stack.enter_context(client).pages.invoices
+    client = pymongo.MongoClient[Any](store.address, type_registry=registry, **options)
+    invoices = store.bench.enter(client).pages.invoices
     invoices.create_index(data.INDEX)
     invoices.insert_many([{"_id": one.id} | one.model_dump(exclude={"id"}) for one in stored])
 
@@ -90,10 +91,9 @@ def on_mongodb(stack: ExitStack, stored: list[Invoice]) -> Pages:
     }
 
 
-def on_postgres(stack: ExitStack, stored: list[Invoice]) -> Pages:
+def on_postgres(store: Store, stored: list[Invoice]) -> Pages:
     """Make the models of the rows that psycopg returns. The lines are jsonb."""
-    psycopg, as_models = import_module("psycopg"), import_module("psycopg.rows").class_row(Invoice)
-    connection = stack.enter_context(psycopg.connect(WithStandbys(stack).address, autocommit=True))
+    connection, as_models = store.postgres, import_module("psycopg.rows").class_row(Invoice)
     connection.execute("SET TIME ZONE UTC")
     connection.execute(_TABLE)
     with connection.cursor().copy("COPY invoice FROM STDIN") as copy:
@@ -128,3 +128,18 @@ def _sums(rows: Iterable[dict[str, Any]]) -> dict[int, Decimal]:
 
 
 STORES: Final = {"zkv": on_zkv, "postgres": on_postgres, "mongodb": on_mongodb}
+_kept: Final = cache(data.invoices)  # they stand for the other objects of an application, which a full collection walks
+
+
+@filled
+def _pages(store: Store) -> Pages:
+    return STORES[store.name](store, _kept(store.size))
+
+
+def rows(_: int) -> dict[str, Row]:
+    """Return the pages. The size of a store is its number of invoices."""
+
+    def show(page: str, store: Store) -> Prepared:
+        return Prepared(_pages(store)[page], 10 if page in _QUICK else 1)
+
+    return {page: dict.fromkeys(["zkv"] if page in _OF_ZKV else STORES, partial(show, page)) for page in PAGES}

@@ -78,6 +78,13 @@ def _packed(version: int, value: StoredValue) -> bytes:
     return row[:FLAGS_AT] + bytes([flags]) + row[FLAGS_AT + 1 :]
 
 
+def _replied(rows: list[Any], passed_max: int) -> tuple[Any, ...]:
+    """The rows of a reply. That to a tally has only a summary, with the newest version and the number of rows."""
+    if not passed_max:
+        return tuple(rows)
+    return ((b"", max([row[1] for row in rows], default=0), len(rows).to_bytes(4, "big")),)
+
+
 def _read_directly(entries: list[SnapshotEntry], request: DirectRequest) -> PinnedPage:
     info, wanted = request.pin.info, request.wanted
     rows = [(key, version, value) for key, value, version, _ in entries if info.start <= key < (info.end or b"\xff")]
@@ -86,9 +93,9 @@ def _read_directly(entries: list[SnapshotEntry], request: DirectRequest) -> Pinn
         return PinnedPage(0, tuple(row for row in rows if row[0] in keys), others[0] if others else b"")
     rows = sorted((row for row in rows if wanted.start <= row[0] < wanted.end), reverse=wanted.reverse)
     if len(rows) <= wanted.limit:
-        return PinnedPage(0, tuple(rows), b"")
+        return PinnedPage(0, _replied(rows, wanted.most), b"")
     last = rows[wanted.limit - 1][0]
-    return PinnedPage(0, tuple(rows[: wanted.limit]), last if wanted.reverse else last + b"\0")
+    return PinnedPage(0, _replied(rows[: wanted.limit], wanted.most), last if wanted.reverse else last + b"\0")
 
 
 class MemoryStore:
@@ -422,4 +429,4 @@ class MemoryStore:
             rows.append((key, version, value))
         last = rows[-1][0] if rows else b""
         position = None if len(rows) == len(keys) else last if window.reverse else last + b"\0"
-        return ScanPage(tuple(rows), position, Partitioner.RANGE)
+        return ScanPage(_replied(rows, window.passed_max), position, Partitioner.RANGE)

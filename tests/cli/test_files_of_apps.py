@@ -16,6 +16,7 @@ import zkv
 from zkv import limits
 from zkv.cli.files import export
 from zkv.cli.main import run
+from zkv.core.client.scan import Scan
 from zkv.documents.store.catalogue import placements
 
 pytestmark = pytest.mark.cluster
@@ -213,11 +214,18 @@ def test_an_export_keeps_the_ttls_or_refuses(zkv_client: zkv.Client, command: Co
     assert 3_000 < session.ttl_s < 3_601 < film.ttl_s < 7_201
 
 
-def test_export_gets_the_ttls_with_the_pages(zkv_client: zkv.Client) -> None:
-    table = "expiring"
+@pytest.mark.parametrize("has_old_nodes", [False, True])
+def test_only_an_older_node_makes_an_export_read_twice(
+    zkv_client: zkv.Client, monkeypatch: pytest.MonkeyPatch, *, has_old_nodes: bool
+) -> None:
+    table = f"expiring{has_old_nodes:d}"
     zkv_client.create_table(table)
     zkv_client.put("kept", "1", table=table)
     zkv_client.put("session", "2", ttl_s=3_600, table=table)
+    if has_old_nodes:
+        monkeypatch.setattr(Scan, "next_request", lambda scan, plain=Scan.next_request, **_: plain(scan))
+    else:
+        monkeypatch.setattr(export, "_read_again", lambda *_: pytest.fail("the page has the TTLs"))
     kept, session = sorted(export._rows(zkv_client, table, None, with_ttls=True))
     assert (kept, session.value) == ((b"kept", b"1", None), b"2")
     assert 3_000 < session.expires_ms / 1_000 - datetime.now(UTC).timestamp() < 3_601

@@ -78,7 +78,14 @@ def test_older_processes_are_named(scene: Scene) -> None:
     code, output = scene.run("upgrade", "finish")
     assert (code, older in output, "gateways forget" in output) == (1, True, True)
     mixed = f"the releases are mixed: {older} to {zkv.__version__}"
-    assert reminder(scene.state()) == mixed
+    assert reminder(scene.state()).startswith(f"{mixed}; each process can return")
+
+
+def test_command_can_be_repeated_beside_an_older_gateway(scene: Scene) -> None:
+    assert scene.run("upgrade", "finish")[0] == 0
+    scene.gateways = [gateway("g1", 1)]
+    assert scene.run("upgrade", "finish")[0] == 0
+    assert reminder(scene.state()) == f"the releases are mixed: upgrade gateway g1 (0.3.0) to {zkv.__version__}"
 
 
 @pytest.mark.parametrize(

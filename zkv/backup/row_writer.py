@@ -19,7 +19,7 @@ from zkv.core.formats.redis import is_redis_database, redis_pages_of
 from zkv.errors import ZkvError
 
 _OUTSTANDING: Final = 16  # requests of up to 1,000 rows; their size bounds the memory
-_PIECES_AFTER_DECLINE: Final = 16  # go as ordinary puts, so that few rows are sent twice beside an older node
+_PIECES_AFTER_DECLINE: Final = 16  # go as ordinary puts, so that few rows are sent twice
 
 
 class RowWriter:

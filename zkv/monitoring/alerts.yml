@@ -104,7 +104,7 @@ groups:
         for: 6h
         labels: {severity: warning}
         annotations:
-          summary: "The processes have had different versions for 6 hours. Finish the upgrade. See `zkv status`."
+          summary: "The processes have had different versions for 6 hours. Upgrade the older ones. See `zkv status`."
       - alert: ZkvCertificateExpires
         expr: min by (job, process) (zkv_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
         labels: {severity: warning}

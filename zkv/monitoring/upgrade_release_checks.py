@@ -7,18 +7,18 @@ from zkv.errors import NotPossible, Unavailable
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.gateways import TABLE
 
+_WAY_BACK = "each process can return to the last release until `zkv upgrade finish`"
+
 
 def reminder(state: ClusterState) -> str | None:
     """Return a line of advice during an upgrade, and otherwise None. The cluster is healthy even so."""
     releases = _releases(state)
     newest = max(releases.values(), key=_number, default="")
+    is_open = state.map.finished < versions.PROTOCOL_VERSION
     if older := _older(releases, newest):
-        return f"the releases are mixed: upgrade {older} to {newest}"
-    if (
-        state.map.finished < versions.PROTOCOL_VERSION
-        and state.coordinator.cluster_protocol >= versions.PROTOCOL_VERSION
-    ):
-        return "it is not finished: each process can return to the last release until `zkv upgrade finish`"
+        return f"the releases are mixed: upgrade {older} to {newest}" + (f"; {_WAY_BACK}" if is_open else "")
+    if is_open and state.coordinator.cluster_protocol >= versions.PROTOCOL_VERSION:
+        return f"it is not finished: {_WAY_BACK}"
     return None
 
 

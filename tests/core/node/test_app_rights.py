@@ -30,7 +30,7 @@ from zkv.core.access.rules import AccessRules, Grant, Right, Role
 from zkv.core.formats import apps
 from zkv.core.formats.collection_ids import new_id
 from zkv.core.formats.documents import RIGHTS_PROBE
-from zkv.core.node.app_rights import catalogue_index
+from zkv.core.node.app_rights import catalogue_index, owner_service
 from zkv.core.node.app_rights.request_needs import GROUPS, OPERATIONS
 from zkv.core.protocol.access_messages import UserRequest
 from zkv.core.protocol.frames import RequestFrame
@@ -292,6 +292,16 @@ def test_a_rename_within_a_database_keeps_the_changes_readable(followed: AppNode
     record = Put(loss_key("shop", "old"), bson.encode({"heads": [NEW + b"/"], "at": 1, "renamed": 1}))
     followed.store(Delete(name_key("shop", "old")), name_row("shop", "new", NEW), record)
     assert history_reasons(followed, NEW, followed.version_of(NEW + b"/d2")) == {None}
+
+
+def test_an_answer_of_the_last_release_opens_rows_but_no_changes(
+    followed: AppNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    followed.store(name_row("shop", "new", NEW), Put(NEW + b"/d2", b""))
+    monkeypatch.setattr(owner_service, "OwnersAndMoves", lambda question, owners, _: OwnerAnswer(question, owners))
+    feed = ReadTimedChanges(*HEAD, b"", b"", NEW, position_of(followed.version_of(NEW + b"/d2")), 1_000, 0, 0)
+    assert followed.permits(followed.read(NEW + b"/d2"))
+    assert reason_of(answer(followed, followed.first, feed)) is Reason.UNAVAILABLE
 
 
 def test_a_waiting_feed_gets_no_change_after_its_collection_has_left(followed: AppNodes) -> None:

@@ -8,7 +8,7 @@ import pytest
 from tests.core.node.requests import write
 from tests.core.node.three_nodes import SHARD, Trio
 from zkv.core.client.key_tallies import Tally, tally_of
-from zkv.core.shard.commands import Page, Put
+from zkv.core.shard.commands import Page, Put, ScanGroup
 from zkv.core.shard.key_tallies import TallyKeys
 
 pytestmark = pytest.mark.rule(116)
@@ -35,7 +35,7 @@ def step(trio: Trio, span=(b"", b""), most=99, part=None, *, limit=99, reverse=F
     group = TallyKeys(9, SHARD, 1, 500, False, *span, b"", min(limit, most), reverse, most, part, False)
     (page,) = trio.answer(node or trio.leader(), group)
     assert isinstance(page, Page)
-    return tally_of(page.rows, page.resume if page.more else None)
+    return tally_of(page.rows, page.resume if page.more else None, part)
 
 
 def steps(trio: Trio, start: bytes, end: bytes, *, reverse: bool = False, **options) -> Iterator[Tally]:
@@ -91,3 +91,9 @@ def test_a_changed_row_changes_the_outcome() -> None:
     trio.answer(trio.leader(), write(100, Put(KEYS[0], b"")))
     after = step(trio)
     assert (after.passed, after.newest > before.newest) == (before.passed, True)
+
+
+def test_ordinary_page_of_an_older_forwarding_node_counts_as_a_shorter_step() -> None:
+    trio = filled()
+    (page,) = trio.answer(trio.leader(), ScanGroup(9, SHARD, 1, 500, False, b"", b"", b"", 2, False))
+    assert tally_of(page.rows, page.resume, None) == step(trio, most=2)

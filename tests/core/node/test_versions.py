@@ -1,12 +1,15 @@
 """Protocol versions that are one apart work together. Others are refused."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.core.node.three_nodes import SHARD, Trio
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import PeerFrame
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.raft.messages import VoteRequest
+from zkv.core.shardmap.messages import with_finished
+from zkv.core.shardmap.recoveries import IDS_PER_RECOVERY
 from zkv.ids import NodeId, ReplicaId
 
 TOO_NEW = PROTOCOL_VERSION + 2
@@ -42,3 +45,19 @@ def test_coordinator_one_version_apart_is_accepted(ahead: int, stopped: bool) ->
         if stopped
         else ""
     )
+
+
+@pytest.mark.rule(28)
+@pytest.mark.parametrize("protocol", [PROTOCOL_VERSION - 1, PROTOCOL_VERSION])
+def test_map_that_the_last_release_has_recovered_is_ignored_after_the_finish(protocol: int) -> None:
+    trio = Trio()
+    trio.leader()
+    node = trio.machines["n1"].node
+    own = node.follower.map.snapshot()
+    node.from_coordinator(m.Registered(77, with_finished(own, PROTOCOL_VERSION), PROTOCOL_VERSION))
+    recovered = replace(own, incarnation=own.incarnation + 1, version=2 * IDS_PER_RECOVERY)
+    node.from_coordinator(m.Registered(77, recovered, protocol))
+    node.from_coordinator(m.MapAnswer(0, recovered))
+    is_refused = protocol < PROTOCOL_VERSION
+    assert (node.follower.map.version == own.version, node.finished_protocol) == (is_refused, PROTOCOL_VERSION)
+    assert any("start it with the new release" in line for line in node.turn().events) is is_refused

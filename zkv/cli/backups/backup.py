@@ -150,7 +150,7 @@ def _note_missing_spares(snapshot: Snapshot) -> None:
     view = snapshot.contents
     pins = [pin for _, pins in view.tables.values() for pin in pins if pin.info.shard not in view.with_spares]
     if nodes := sorted({pin.node for pin in pins if len(pin.info.membership.voters) > 1}):
-        note(f"zkv: a restart of {' or '.join(nodes)} would end this backup: followers lag, or run an older release")
+        note(f"zkv: a restart of {' or '.join(nodes)} would end this backup: followers lag")
 
 
 def _header_of(

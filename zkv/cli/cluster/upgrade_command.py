@@ -1,5 +1,7 @@
 """`zkv upgrade finish`: the last step of an upgrade."""
 
+from dataclasses import replace
+
 import typer
 
 import zkv
@@ -7,6 +9,7 @@ from zkv.cli import options as o
 from zkv.cli.cluster.status import load_whole_state
 from zkv.cli.render import print_json
 from zkv.core.client import admin
+from zkv.core.protocol import versions
 from zkv.core.protocol.new_forms import NEW_FORMS
 from zkv.monitoring.upgrade_release_checks import require_release
 
@@ -26,7 +29,8 @@ def finish(
     """
     with o.connected(address, timeout) as client:
         state = load_whole_state(client)
-        require_release(state, zkv.__version__)
+        is_finished = state.map.finished >= versions.PROTOCOL_VERSION  # older gateways may then run
+        require_release(replace(state, gateways=[]) if is_finished else state, zkv.__version__)
         client.ask(admin.finish_upgrade()).result()
     enabled = [form.text for form in NEW_FORMS if not form.is_allowed(state.map.finished)]
     if as_json:

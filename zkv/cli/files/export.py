@@ -16,10 +16,14 @@ from zkv.cli.files.import_documents import TenantOption, collection_of, require_
 from zkv.cli.files.import_rows import TIMEOUT_S, FileFormat, is_workbook, row_format
 from zkv.cli.render import note
 from zkv.client.future import ResultFuture
+from zkv.core.client.request import READ, WITH_TTL, KeyRequest
 from zkv.core.client.scan import Scan, ScanPage
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.formats.queues import LEASE
+from zkv.core.shard.commands import OPERATION_BYTES
+from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.core.shard.large_values.rows import value_of
 from zkv.errors import ConditionFailed, InvalidRequest
 from zkv.files.documents import Document, document_table, write_documents
 from zkv.files.formats import Format, write_long_row, write_row
@@ -180,9 +184,33 @@ def _rows(client: zkv.Client, table: str, prefix: bytes | None, *, with_ttls: bo
         scan.add_page(page)
         pending = ask()
         found = [row for row in page.rows if table != apps.TABLE or not _is_transient(row[0])]
+        if with_ttls and found and page.ttls_ms is None:
+            yield from _read_again(client, table, [key for key, _, _ in found])
+            continue
         # A TTL counts from before the request, so that no row gets a later time than it has.
         times = {key: asked_ms + ttl_ms for key, ttl_ms in (page.ttls_ms or {}).items()}
         yield from [_Row(key, value, times.get(key)) for key, _, value in found]
+
+
+def _read_again(client: zkv.Client, table: str, keys: list[bytes]) -> Iterator[_Row]:
+    """Read the rows of a page with their TTLs, for a node without `features.UNCHANGED_FORWARDS`."""
+    asked_ms = int(time.time() * 1_000)
+    request: KeyRequest[dict[bytes, bytes | None]]
+    request = KeyRequest(
+        READ,
+        table,
+        WITH_TTL,
+        tuple(keys),
+        lambda raws, _: list(raws),
+        sum(map(len, keys)) + OPERATION_BYTES * len(keys),
+        single=False,
+    )
+    request.keeps_headers = True
+    stored = client.ask(request).result()
+    for key in keys:
+        if (raw := stored[key]) is not None:
+            row, left_ms = unpack_row_with_ttl(raw)
+            yield _Row(key, value_of(raw, row.value), None if left_ms is None else asked_ms + left_ms)
 
 
 def _permanent(row: _Row) -> _Row:

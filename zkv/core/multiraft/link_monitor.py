@@ -71,8 +71,8 @@ class LinkMonitor:
         """Take the cluster's finished protocol. Peers with an older one count as incompatible (rule 28)."""
         if finished != self._finished:
             self._finished = finished
-            for peer, known in self._peers.items():
-                self._update_protocol(peer, known, known.protocol)
+            for known in self._peers.values():
+                known.protocol = 0  # the peer may have been upgraded since its last frame, so its next one decides
 
     def echo_timestamps(self, peer: NodeId) -> tuple[int, int]:
         """The last timestamp of the peer on each of its two links. The next frame returns them."""

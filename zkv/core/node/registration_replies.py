@@ -17,10 +17,11 @@ class RegistrationReplies:
     """Handles the replies to the node's registrations. Log lines and a reason to stop go into the turn's output.
 
     `is_from_former_group`: a recovery has replaced the coordinator that last accepted the node (rule 84).
+    `is_from_refused_release`: the node has refused the protocol of that coordinator (rule 28).
     """
 
     def __init__(self, session: CoordinatorSession, follower: MapFollower) -> None:
-        self.is_from_former_group = False
+        self.is_from_former_group = self.is_from_refused_release = False
         self._session = session
         self._follower = follower
 
@@ -28,8 +29,11 @@ class RegistrationReplies:
         """Follow this coordinator and its map if they fit the node. Return the node's cluster from now on."""
         if cluster and message.cluster != cluster:
             return cluster
-        if not versions.is_compatible(message.protocol):
-            self.refused(versions.version_mismatch("it", message.protocol, "this node"), out)
+        finished = self._follower.map.finished if self._follower.map is not None else 0
+        refusal = versions.server_refusal("it", message.protocol, "this node", finished)
+        self.is_from_refused_release = bool(refusal)
+        if refusal:
+            self.refused(refusal, out)
             return cluster
         self.is_from_former_group = self._follower.is_superseded(message.map)
         if self.is_from_former_group:

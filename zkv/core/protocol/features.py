@@ -30,6 +30,15 @@ PLAIN_DROPS: Final = Feature(11, "the deletion of a closed shard's replica by Dr
 # Nodes before it refuse a rename between databases that lacks the condition RECORDED_MOVE. Delete that condition.
 UNMARKED_MOVES: Final = Feature(11, "renames between databases without a mark")
 
+# Nodes before it send an OwnerAnswer without moves until a coordinator has told them the cluster's protocol. Give
+# OwnerAnswer the tag and the fields of OwnersAndMoves, and delete what serves unknown moves. Then nothing reads
+# `HeartbeatAck.protocol`.
+KNOWN_MOVES: Final = Feature(11, "the times of moves in each answer about owners")
+
+# Nodes before it forward an ordinary scan in place of a tally or a ScanWithTtls until they have heard from the leader.
+# Delete what `tally_of` does with an ordinary page, and the export's second read.
+UNCHANGED_FORWARDS: Final = Feature(11, "tallies and scans with TTLs that are always forwarded as they are")
+
 # Clients before it cannot decode a FinishedSnapshot. Delete READS_FINISHED, and always send the finished protocol.
 FINISHED_IN_MAP: Final = Feature(11, "the finished protocol in the shard map")
 

@@ -9,7 +9,7 @@ from zkv.core.cluster_clock import Reading
 from zkv.core.commit_times import Time
 from zkv.core.message import Message
 from zkv.core.protocol.catch_up import CatchUpMessage
-from zkv.core.protocol.owners import OwnerAnswer, OwnerQuestion
+from zkv.core.protocol.owners import OwnerAnswer, OwnerQuestion, OwnersAndMoves
 from zkv.core.protocol.repairs import RepairMessage
 from zkv.core.protocol.transaction_status import TimedStatus, TransactionStatus
 from zkv.core.raft.messages import RaftMessage
@@ -185,6 +185,7 @@ WholeMessage = (
     | TimedStatus
     | OwnerQuestion
     | OwnerAnswer
+    | OwnersAndMoves
 )
 PeerMessage = WholeMessage | BulkPiece | BulkReceipt
 

@@ -24,13 +24,18 @@ class OwnerQuestion(Message, tag=210, frozen=True, gc=False):
     ids: tuple[bytes, ...]
 
 
-class OwnerAnswer(Message, tag=218, frozen=True, gc=False):
-    """For each id, the databases in which the catalogue lists it: usually one, and none for a new id.
+class OwnerAnswer(Message, tag=211, frozen=True, gc=False):
+    """For each id, the databases in which the catalogue lists it: usually one, and none for a new id."""
+
+    question: OwnerQuestion
+    owners: tuple[tuple[str, ...], ...]
+
+
+class OwnersAndMoves(OwnerAnswer, tag=218, frozen=True, gc=False):
+    """The answer that nodes send. See `features.KNOWN_MOVES`.
 
     `moves` has for each id a time after which the collection was in no other database, or 0 if none of its changes
     can be from there.
     """
 
-    question: OwnerQuestion
-    owners: tuple[tuple[str, ...], ...]
     moves: tuple[Time, ...]

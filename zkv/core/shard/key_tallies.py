@@ -2,6 +2,8 @@
 
 The reply is that of a scan. Its rows are the selected ones, and then a summary under the empty key, which no row has.
 The version of the summary is the highest of the passed rows, and its value is their number.
+
+The client must also accept an ordinary page: see `features.UNCHANGED_FORWARDS`.
 """
 
 from typing import Annotated, Final

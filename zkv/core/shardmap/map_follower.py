@@ -110,6 +110,8 @@ class MapFollower:
             new_map.merge_reports(old.shards.values())  # descriptors from redirects may be newer than the snapshot
         if old is not None:
             self.drops.replaced(old, new_map)
+        if old is not None and old.cluster == new_map.cluster:
+            new_map.finished = max(new_map.finished, old.finished)  # a recovered map can lack it
         for delta in self._buffer:
             if delta.version > new_map.version:
                 self.drops.before_delta(new_map, delta)

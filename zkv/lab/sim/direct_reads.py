@@ -62,5 +62,5 @@ def _expect(
 
 def _expect_tally(snapshot: OpenSnapshot, pin: ShardPin, wanted: PinnedWindow, expected: int) -> Steps[None]:
     rows = yield from read_directly(snapshot, pin, wanted)
-    if (found := sum([tally_of([row], None).passed for row in rows])) != expected:
+    if (found := sum([tally_of([row], None, None).passed for row in rows])) != expected:
         raise InvariantViolation(f"a tally of {wanted} has counted {found} rows, but the pages have {expected}")

@@ -55,6 +55,7 @@ _UNKNOWN_OWNER: Final = Refusal(
 )
 _FORGOTTEN: Final = Refusal(Reason.HISTORY_GONE, "the collection was dropped or replaced")
 _MOVED: Final = Refusal(Reason.HISTORY_GONE, "the collection may have been in another database at that time")
+_UNKNOWN_MOVES: Final = Refusal(Reason.UNAVAILABLE, "the catalogue's leader has not reached a coordinator yet", 100)
 
 _Owners = list[tuple[Right, tuple[str, ...]]]  # each right is needed on all of its databases
 
@@ -153,6 +154,8 @@ class AppAccess:
         for _, prefix in sorted(needs_of(group, _no_value).collections):
             collection = prefix[:ID_BYTES]
             moved_at = self._known.moved_at(collection)
+            if moved_at is None:
+                return _UNKNOWN_MOVES
             own = (time for change, time in zip(page.changes, times, strict=True) if collection in change[0])
             if moved_at and any(time <= moved_at or is_partial(time) for time in own):
                 return _MOVED

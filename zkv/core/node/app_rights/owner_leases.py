@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from zkv.core.protocol.owners import OWNER_LEASE_MS, OwnerAnswer, OwnerQuestion
+from zkv.core.protocol.owners import OWNER_LEASE_MS, OwnerAnswer, OwnerQuestion, OwnersAndMoves
 from zkv.ids import TableId
 
 _RENEWAL_MS: Final = 750  # the rest of a lease outlasts the election of a new leader
@@ -17,7 +17,7 @@ class _Lease:
 
     def __init__(self, now_ms: int) -> None:
         self.owners: tuple[str, ...] | None = None
-        self.moved_at = 0
+        self.moved_at: int | None = None
         self.asked_ms = now_ms
         self.used_ms = now_ms
         self.occasions: set[tuple[str, bool]] = set()
@@ -44,8 +44,8 @@ class OwnerLeases:
         lease.used_ms = now_ms
         return lease.owners
 
-    def moved_at(self, collection: bytes) -> int:
-        """For an id with `owners`: the time up to which its changes can be of another database."""
+    def moved_at(self, collection: bytes) -> int | None:
+        """For an id with `owners`: the time up to which its changes can be of another database, or None if unknown."""
         return self.leases[collection].moved_at
 
     def is_unlisted(self, collection: bytes, user: str, now_ms: int, *, has_rows: bool) -> bool:
@@ -82,7 +82,8 @@ class OwnerLeases:
     def receive(self, answer: OwnerAnswer, now_ms: int) -> None:
         """Begin or renew the leases of an answer, unless it is outdated."""
         question = answer.question
-        for collection, owners, moved_at in zip(question.ids, answer.owners, answer.moves, strict=False):
+        moves = answer.moves if isinstance(answer, OwnersAndMoves) else (None,) * len(question.ids)
+        for collection, owners, moved_at in zip(question.ids, answer.owners, moves, strict=False):
             lease = self.leases.get(collection)
             if lease is not None and question.table == self.table and lease.asked_ms < question.asked_ms <= now_ms:
                 lease.owners, lease.moved_at, lease.asked_ms = owners, moved_at, question.asked_ms

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.app_rights.catalogue_index import DROPPED, NAMES_END, CatalogueIndex
 from zkv.core.node.transactions.status_sender import StatusSender
-from zkv.core.protocol.owners import OwnerAnswer, OwnerQuestion
+from zkv.core.protocol.owners import OwnerAnswer, OwnerQuestion, OwnersAndMoves
 from zkv.core.raft.replica import ReadState, ReadTicket
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import NodeId, TableId
@@ -71,7 +71,7 @@ class OwnerService:
 
     def _answer(self, index: CatalogueIndex, question: OwnerQuestion) -> OwnerAnswer:
         owners = tuple(map(index.owners, question.ids))
-        return OwnerAnswer(question, owners, tuple(map(index.moved_at, question.ids)))
+        return OwnersAndMoves(question, owners, tuple(map(index.moved_at, question.ids)))
 
     def _open(self, table: TableId) -> LocalReplica[ShardStateMachine] | None:
         """Return the local leader of the catalogue's shard, and make `index` belong to it."""

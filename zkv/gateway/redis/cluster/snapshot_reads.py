@@ -54,7 +54,7 @@ async def selected_of_snapshot(
             window = PinnedWindow(position, stop, limits.SCAN_ROWS_MAX, False, TALLY_ROWS_MAX, part)
             page = await client.ask(DirectRequest(snapshot.number, pin, window), timeout_s=limits.REQUEST_S)
             position = page.resume or stop
-            yield tally_of(page.rows, None).rows
+            yield tally_of(page.rows, None, part).rows
 
 
 async def _entries(

@@ -130,7 +130,7 @@ def check_history(seed: int, shop: FollowedShop) -> None:
             assert running.outcome.tenant_id == (records["acme"].id if scope == ACME and "acme" in records else "")
 
 
-@pytest.mark.rule(112, cases=["seeds0", "seeds1"])
+@pytest.mark.rule(112, 113, cases=["seeds0", "seeds1"])
 @pytest.mark.parametrize(
     "seeds",
     [

@@ -13,6 +13,7 @@ from tests.documents.store.stepping import checked_content, keep_house
 from zkv.documents.collation import icu
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.text import languages
+from zkv.documents.text.words import terms
 
 
 @pytest.fixture
@@ -110,3 +111,41 @@ def test_variant_of_a_built_in_language_needs_no_icu(locale: str, monkeypatch: p
     assert shop.insert({"_id": 1, "a": "ada"}, {"_id": 2, "a": "a\xadda"})["n"] == 1  # a soft hyphen
     shop.client = shop.client.with_collation(collation)
     assert shop.find({"a": "ad\xada"}) == [{"_id": 1, "a": "ada"}]
+
+
+@pytest.mark.parametrize("recorded", ["3.1.0", "3.2.1"])
+def test_text_index_of_stemmers_with_equal_terms_is_written_and_not_rebuilt(shop: Shop, recorded: str) -> None:
+    with pytest.MonkeyPatch.context() as other:
+        other.setattr(languages, "stemmers_version", lambda: recorded)
+        other.setattr(languages, "first_version", str)
+        shop.run(shop.client.create_indexes(USERS, [{"key": {"t": "text"}}]))
+        shop.insert({"_id": 1, "t": "baking"})
+        keep_house(shop)
+    before = shop.run(shop.client._state.catalogue.current(USERS)).indexes
+    assert codes(shop.insert({"_id": 2, "t": "bakes"})) == []
+    keep_house(shop)
+    assert shop.run(shop.client._state.catalogue.current(USERS)).indexes == before
+    assert len(shop.find({"$text": {"$search": "bake"}})) == 2
+
+
+def test_new_text_index_records_the_first_version_of_its_terms() -> None:
+    assert languages.stemmers_version() == "3.1.0"
+    assert list(terms("z'enfants z\u2019enfants", "french", all_words=True)) == ["z", "enfant"] * 2
+
+
+def test_stemmer_is_not_used_again_before_it_has_returned(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without the GIL, another thread can begin a word at any time."""
+
+    class Stemmer:
+        def __init__(self, *_: object) -> None:
+            self.word = ""
+
+        def stemWord(self, word: str) -> str:
+            self.word = word
+            if word == "outer":
+                stem("inner")
+            return self.word
+
+    monkeypatch.setitem(sys.modules, "Stemmer", SimpleNamespace(Stemmer=Stemmer))
+    stem = languages.stemmer.__wrapped__("english")
+    assert stem("outer") == "outer"

@@ -1,7 +1,7 @@
 """The languages of text indexes, with their stop words and their Snowball stemmers."""
 
 from collections.abc import Callable
-from functools import cache
+from functools import cache, partial
 from importlib import import_module, resources
 from types import ModuleType
 from typing import Final
@@ -28,6 +28,8 @@ _BY_CODE: Final = {
 }
 _LANGUAGES: Final = {**_BY_CODE, **{name: name for name in (NONE, *_BY_CODE.values())}}
 _ALGORITHMS: Final = {"dutch": "dutch_porter"}  # MongoDB has the Dutch stemmer of Snowball 2
+# 3.2.1 differs only in dropping the French `z'`, and `words` splits French at apostrophes before it stems.
+_FIRST_VERSIONS: Final = {"3.2.1": "3.1.0"}
 
 
 def language_named(name: str) -> str | None:
@@ -50,14 +52,30 @@ def stemmer(language: str) -> Callable[[str], str]:
     """Return the function that gives the stem of a word. Raises DocumentError."""
     if language == NONE:
         return str
-    stem: Callable[[str], str] = _library().Stemmer(_ALGORITHMS.get(language, language), 0).stemWord
+    new = partial(_library().Stemmer, _ALGORITHMS.get(language, language), 0)
+    idle = [new()]  # a stemmer keeps its word in itself, so without the GIL no two threads may use one at a time
+
+    def stem(word: str) -> str:
+        try:
+            own = idle.pop()
+        except IndexError:
+            own = new()
+        found: str = own.stemWord(word)
+        idle.append(own)
+        return found
+
     return stem
 
 
 @cache
 def stemmers_version() -> str:
-    """Return the version of the stemmers. Another one can give other stems. Raises DocumentError."""
-    return str(_library().version())
+    """Return the `first_version` of the installed stemmers. Another one can give other terms. Raises DocumentError."""
+    return first_version(str(_library().version()))
+
+
+def first_version(version: str) -> str:
+    """Return the first version of PyStemmer that gives the same terms as this one. New indexes record it."""
+    return _FIRST_VERSIONS.get(version, version)
 
 
 def _library() -> ModuleType:

@@ -80,8 +80,12 @@ def for_new_collection(index: Index) -> Index:
 
 
 def is_readable(index: Index) -> bool:
-    """Whether this process has the library version that computed the index's entries, or they need none."""
-    return not index.library or index.library == _installed(index)
+    """Whether this process computes the entries as the index's library version does, or they need no library."""
+    recorded = index.library
+    if index.kind == "text":
+        name, _, version = recorded.rpartition(" ")
+        recorded = f"{name} {languages.first_version(version)}"
+    return not index.library or recorded == _installed(index)
 
 
 def is_outdated(index: Index) -> bool:

@@ -16,7 +16,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from zkv.core.client.codecs.hooks import is_object_id
-from zkv.core.client.codecs.object_state import BOOKKEEPING, attributes_of, fields_of, layout_of
+from zkv.core.client.codecs.object_state import BOOKKEEPING, DICTS, attributes_of, fields_of, layout_of
 
 # `str` gives the whole value of these classes. A subclass can have more state, so it does not count.
 _WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, date, timedelta, UUID})
@@ -156,7 +156,7 @@ def _zone_text(value: datetime | time) -> str:
 
 def _parts(value: Any) -> list[str]:
     kind: Any = type(value)
-    if kind in (list, tuple, set, frozenset, dict, OrderedDict):
+    if kind in (list, tuple, set, frozenset, *DICTS, OrderedDict):
         return _content(kind, value)
     layout, own = layout_of(kind), getattr(value, "__dict__", {})
     assigned = {name: own[name] for name in layout.skipped.intersection(own) if _is_assigned(value, name, own[name])}
@@ -180,8 +180,8 @@ def _content(base: Any, value: Any) -> list[str]:
         return [*map(written, base.__iter__(value))]
     if base in (set, frozenset):
         return sorted(map(written, base.__iter__(value)))
-    if base is dict:
-        return sorted(map(written, dict.items(value)))
+    if base in DICTS:
+        return sorted(map(written, base.items(value)))
     if base is OrderedDict:
         return [*map(written, OrderedDict.items(value))]
     if base in (str, PurePath):
@@ -211,7 +211,7 @@ def _is_assigned(value: object, name: str, cached: object) -> bool:
 
 
 def _is_data(value: Any) -> bool:
-    if isinstance(value, dict | list | tuple | set | frozenset):
-        return all(map(_is_data, value.values() if isinstance(value, dict) else value))
+    if isinstance(value, (*DICTS, list, tuple, set, frozenset)):
+        return all(map(_is_data, value.values() if isinstance(value, DICTS) else value))
     layout = layout_of(type(value))
     return value is None or layout.is_record or layout.base is not object or isinstance(value, Enum)

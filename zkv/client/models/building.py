@@ -12,10 +12,12 @@ import msgspec
 
 from zkv.client.models.libraries import CoreSchema
 from zkv.client.models.shapes import Refused, fields_in, is_pydantic
+from zkv.core.client.codecs.extra_items import add_extra_items
 from zkv.core.client.codecs.types import require_new_pydantic
 from zkv.core.client.codecs.validation import (
     Check,
     declared_parts,
+    has_extra_items,
     reachable,
     require_checked_constraints,
     validation_error,
@@ -32,6 +34,8 @@ def build(kind: Any, plain: Any) -> Any:
         if is_pydantic(kind):
             return by_pydantic(kind, plain)
         value = msgspec.convert(plain, kind, str_keys=True, dec_hook=_unknown_to_msgspec)
+        if _has_extra_items(kind):
+            add_extra_items(kind, value, plain, build)
         if validate := _validator(kind):
             validate(value)
     except msgspec.ValidationError as error:
@@ -109,4 +113,5 @@ def by_either_library(kind: Any, plain: Any) -> Any:
 
 
 require_loadable: Final[Callable[[Any], None]] = lru_cache(256)(_require_loadable)
+_has_extra_items: Final[Callable[[Any], bool]] = lru_cache(256)(has_extra_items)
 _validator: Final[Callable[[Any], Check | None]] = lru_cache(256)(validator_of)

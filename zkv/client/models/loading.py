@@ -21,6 +21,7 @@ from bson.binary import UUID_SUBTYPE
 from zkv.client.models.building import build
 from zkv.client.models.factories import is_steady
 from zkv.client.models.shapes import ANY, Refused, Shape, class_of, converts_objects, fields_in, is_pydantic
+from zkv.core.client.codecs.extra_items import extra_type
 from zkv.documents.values.decimals import as_decimal
 from zkv.documents.values.order import sort_key
 
@@ -144,7 +145,7 @@ class ObjectLoader:
             if is_seen and all(type(member.value) is str for member in one.shape.choices):
                 self._of_inputs[one.stored] = _ByClass(loader, one.shape)
                 self._of_inputs[one.stored][str] = None  # a validator gets the text, and pydantic then finds the member
-        self._of_unknown = _ByClass(loader, ANY)
+        self._of_unknown = _ByClass(loader, Shape(kind).entries if extra_type(class_of(kind)) else ANY)
         self._own_names = {
             old: one.stored for one in fields_in(kind) if one.stored != id_name for old in one.other_names
         }

@@ -13,6 +13,7 @@ from bson import ObjectId
 
 from zkv.client.models.libraries import schema_of
 from zkv.core.client.codecs.annotations import annotations_of
+from zkv.core.client.codecs.extra_items import extra_type
 from zkv.core.client.codecs.validation import ALIAS_TARGETS
 
 # These classes of pydantic only stand in annotations. Their values are ordinary dates and datetimes.
@@ -107,6 +108,8 @@ class Shape:
         for kind, arguments in self.options:
             if kind is object or getattr(kind, "model_config", {}).get("extra") == "allow":
                 found.append(Any)
+            elif extra := extra_type(kind):
+                found.append(extra)
             elif _extends(kind, Mapping) and not has_fields(kind):
                 found.append(arguments[1] if len(arguments) == 2 else Any)
         return _distinct(found)
@@ -201,7 +204,7 @@ def extra_of(kind: Any) -> str:
     """Return what a model does with undeclared fields: "ignore", "allow" or "forbid"."""
     if issubclass(kind := class_of(kind), msgspec.Struct):
         return "forbid" if kind.__struct_config__.forbid_unknown_fields else "ignore"
-    return getattr(kind, "model_config", {}).get("extra") or "ignore"
+    return "allow" if extra_type(kind) else getattr(kind, "model_config", {}).get("extra") or "ignore"
 
 
 def has_hooks(kind: Any) -> bool:

@@ -8,6 +8,7 @@ from typing import Annotated, Any, Final, TypeAlias, get_args, get_origin
 
 import msgspec
 
+from zkv.core.client.codecs.extra_items import extra_type
 from zkv.core.client.codecs.object_state import is_record, layout_of
 from zkv.core.client.codecs.validation import ALIAS_TARGETS, field_types
 
@@ -101,7 +102,7 @@ def _parts(kind: Any) -> tuple[Mapping[Any, object], object]:
     if not isinstance(cls, type) or issubclass(cls, str | bytes | bytearray):
         return {}, None
     if is_record(cls) or hasattr(cls, "_fields") or hasattr(cls, "__total__"):
-        return _fields(cls), Any if getattr(cls, "model_config", {}).get("extra") == "allow" else None
+        return _fields(cls), Any if getattr(cls, "model_config", {}).get("extra") == "allow" else extra_type(cls)
     if cls.__module__ not in _CONTAINER_MODULES or not issubclass(cls, Iterable):
         return {}, None
     if cls is tuple and args and args[-1] is not ...:

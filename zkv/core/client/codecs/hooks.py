@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
-from zkv.core.client.codecs.object_state import attributes_of, is_record
+from zkv.core.client.codecs.object_state import DICTS, attributes_of, is_record
 
 ID_MARK: Final = rb'{"\u0024oid":'
 _BACKSLASH: Final = ord("\\")
@@ -67,10 +67,10 @@ def has_marked_ids(data: bytes) -> bool:
 def with_object_ids(value: Any) -> Any:
     """Replace each `{"$oid": digits}` in a value that was just decoded."""
     kind: Any = type(value)
-    if kind is dict:
+    if kind in DICTS:
         if len(value) == 1 and isinstance(value.get("$oid"), str):
             return _object_id(value["$oid"])
-        return {key: with_object_ids(item) for key, item in value.items()}
+        return kind({key: with_object_ids(item) for key, item in value.items()})
     if kind is list:
         return [*map(with_object_ids, value)]
     if isinstance(value, tuple):

@@ -1,5 +1,6 @@
 """Reads all that an object holds, without asking the object's own `__eq__` or `__getstate__`."""
 
+import builtins
 import dataclasses
 import sys
 from collections import deque
@@ -13,6 +14,7 @@ import msgspec
 
 # These say how an object was made, and are no part of its value.
 BOOKKEEPING: Final = ("__orig_class__", "__pydantic_fields_set__", "__pydantic_initialised__", "_attrs_cached_hash")
+DICTS: Final[tuple[Any, ...]] = (dict, getattr(builtins, "frozendict", dict))  # Python 3.14 has no frozendict
 
 
 class Layout(NamedTuple):

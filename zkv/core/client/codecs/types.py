@@ -12,6 +12,7 @@ from typing import Annotated, Any, Final, TypeAlias, get_args, get_origin
 import msgspec
 import msgspec.inspect
 
+from zkv.core.client.codecs.extra_items import add_extra_items
 from zkv.core.client.codecs.hooks import (
     ID_MARK,
     as_declared,
@@ -25,6 +26,7 @@ from zkv.core.client.codecs.validation import (
     ALIAS_TARGETS,
     RejectedByValidator,
     declared_parts,
+    has_extra_items,
     open_adapter,
     reachable,
     validation_error,
@@ -76,9 +78,13 @@ def _msgspec_functions(kind: Any) -> Functions:
     for part in reachable(info, _required_parts):
         if isinstance(part, msgspec.inspect.CustomType) and not (_is_open(part) or _has_hook(part.cls)):
             raise TypeError(f"JSON cannot be decoded as {part.cls.__name__}")
-    is_open = any(map(_is_open, reachable(info, _all_parts)))
+    has_extras = has_extra_items(kind)  # msgspec does not describe them, so they can be anything
+    is_open = has_extras or any(map(_is_open, reachable(info, _all_parts)))
     encode = partial(msgspec.json.encode, enc_hook=as_marked if is_open else as_text)
+    parse: Callable[[bytes], Any]
     parse, validate = msgspec.json.Decoder(kind, dec_hook=as_declared).decode, validator_of(kind)
+    if has_extras:
+        parse = partial(_with_extra_items, kind)
 
     def decode(data: bytes) -> Any:
         value = with_object_ids(parse(data)) if has_marked_ids(data) else parse(data)
@@ -92,6 +98,14 @@ def _msgspec_functions(kind: Any) -> Functions:
         return value
 
     return encode, decode if is_open or validate else parse
+
+
+def _with_extra_items(kind: Any, data: bytes) -> Any:
+    value = msgspec.json.decode(data, type=kind, dec_hook=as_declared)
+    add_extra_items(
+        kind, value, msgspec.json.decode(data), lambda extra, one: _with_extra_items(extra, msgspec.json.encode(one))
+    )
+    return value
 
 
 def _is_open(info: object) -> bool:

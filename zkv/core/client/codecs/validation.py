@@ -14,7 +14,8 @@ from typing import Annotated, Any, Final, NewType, TypeAlias, TypeAliasType, get
 
 import msgspec
 
-from zkv.core.client.codecs.object_state import attributes_of, is_record
+from zkv.core.client.codecs.extra_items import extra_type
+from zkv.core.client.codecs.object_state import DICTS, attributes_of, is_record
 
 Check: TypeAlias = Callable[[Any], object]
 ALIAS_TARGETS: Final = ("__value__", "__supertype__")  # of a `type` statement, and of a NewType
@@ -37,8 +38,8 @@ def validator_of(kind: Any) -> Check | None:
         return None
 
     def objects_in(value: Any) -> Iterable[object]:
-        if isinstance(value, dict | list | tuple | set | frozenset):
-            return value.values() if isinstance(value, dict) else value
+        if isinstance(value, (*DICTS, list, tuple, set, frozenset)):
+            return value.values() if isinstance(value, DICTS) else value
         return attributes_of(value).values() if type(value) in checks else ()
 
     def validate(value: object) -> None:
@@ -124,8 +125,13 @@ def arguments_of(kind: Any) -> Iterable[object]:
     if get_origin(kind) is not None:
         return get_origin(kind), *get_args(kind)
     if isinstance(kind, type) and issubclass(kind, dict):  # the values of a TypedDict do not know their class
-        return field_types(kind).values()
+        return *field_types(kind).values(), *filter(None, [extra_type(kind)])
     return [getattr(kind, name) for name in ALIAS_TARGETS if hasattr(kind, name)]
+
+
+def has_extra_items(kind: Any) -> bool:
+    """Whether a type contains a TypedDict with `extra_items`."""
+    return any(map(extra_type, reachable(kind, declared_parts)))
 
 
 def _has_fields(kind: object) -> bool:

@@ -2,8 +2,10 @@
 
 import pkgutil
 import subprocess
+import symtable
 import sys
 from importlib import import_module
+from pathlib import Path
 
 import zkv
 
@@ -31,3 +33,13 @@ def test_import_on_windows_says_what_to_do() -> None:
     process = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
     line = "ImportError: zkv runs on Linux and macOS; on Windows, install it in the Windows Subsystem for Linux"
     assert process.stderr.splitlines()[-1] == line
+
+
+def test_no_package_has_a_name_that_is_also_one_of_its_modules() -> None:
+    """With lazy imports, the module would be loaded later, and replace the other value."""
+    clashes = []
+    for file in Path(zkv.__file__).parent.rglob("__init__.py"):
+        modules = {module.name for module in pkgutil.iter_modules([file.parent])}
+        names = symtable.symtable(file.read_text(), str(file), "exec").get_identifiers()
+        clashes += [f"{file.parent.name}.{name}" for name in modules.intersection(names)]
+    assert clashes == ["django.framework"]  # this name is the module itself

@@ -27,6 +27,8 @@ def main() -> None:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     if sys.argv[1:2] == ["bench"]:  # as after Ctrl-C, it ends its load processes and drops its table
         signal.signal(signal.SIGTERM, signal.default_int_handler)
+    if sys.argv[1:2] not in (["worker"], ["migrate"], ["sql"]) and hasattr(sys, "set_lazy_imports"):
+        sys.set_lazy_imports("normal")  # the others run no code of users, and a gateway's imports declare its commands
     if sys.argv[1:2] != ["worker"]:  # users' code may rely on the collection at the exit
         _skip_collections_of_modules()
     try:

@@ -5,7 +5,6 @@ import os
 import sys
 import time
 from collections.abc import Awaitable, Callable
-from importlib import import_module
 from types import ModuleType
 
 from zkv.client.app import App
@@ -22,6 +21,7 @@ from zkv.worker.log import OutageLog, set_up_logging
 from zkv.worker.program import Program
 from zkv.worker.queue_program import QueueProgram
 from zkv.worker.settings import Settings
+from zkv.worker.user_modules import import_whole
 
 
 def load(settings: Settings) -> Program:
@@ -75,7 +75,7 @@ def _require_temporary(error: ZkvError, outage: OutageLog) -> None:
 def _imported(name: str) -> ModuleType:
     sys.path.insert(0, os.getcwd())
     try:
-        return when_available(lambda: import_module(name))
+        return when_available(lambda: import_whole(name))
     except ModuleNotFoundError as error:
         advice = "install it, or start the worker in the directory that contains it"
         if name.endswith(".py"):

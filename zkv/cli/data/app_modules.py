@@ -4,7 +4,6 @@ import os
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, redirect_stdout
-from importlib import import_module
 from typing import Annotated
 
 import typer
@@ -14,6 +13,7 @@ from zkv.client.async_app import AsyncApp
 from zkv.client.io.socket_loop import target_of
 from zkv.client.lazy import addresses_of
 from zkv.errors import InvalidRequest
+from zkv.worker.user_modules import import_whole
 
 ModuleArgument = Annotated[
     str, typer.Argument(metavar="MODULE[:APP]", help="Module with an app, or one app of a module.")
@@ -47,7 +47,7 @@ def _load(command: str, target: str) -> App:
         raise InvalidRequest(f"{command} takes MODULE or MODULE:APP, not {target!r}")
     sys.path.insert(0, os.getcwd())
     try:
-        variables = vars(import_module(name))
+        variables = vars(import_whole(name))
     except ModuleNotFoundError as error:
         advice = "pass the module that declares the app, without .py, and install it or run the command beside it"
         raise InvalidRequest(f"{name} cannot be imported: {error}", advice=advice) from error

@@ -16,7 +16,15 @@ from typing import Any, Final
 from uuid import UUID
 
 from zkv.core.client.codecs.hooks import is_object_id
-from zkv.core.client.codecs.object_state import BOOKKEEPING, DICTS, attributes_of, fields_of, layout_of
+from zkv.core.client.codecs.object_state import (
+    BOOKKEEPING,
+    CONTAINERS,
+    DICTS,
+    attributes_of,
+    fields_of,
+    items_in,
+    layout_of,
+)
 
 # `str` gives the whole value of these classes. A subclass can have more state, so it does not count.
 _WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, date, timedelta, UUID})
@@ -211,7 +219,7 @@ def _is_assigned(value: object, name: str, cached: object) -> bool:
 
 
 def _is_data(value: Any) -> bool:
-    if isinstance(value, (*DICTS, list, tuple, set, frozenset)):
-        return all(map(_is_data, value.values() if isinstance(value, DICTS) else value))
+    if isinstance(value, CONTAINERS):
+        return all(map(_is_data, items_in(value)))
     layout = layout_of(type(value))
     return value is None or layout.is_record or layout.base is not object or isinstance(value, Enum)

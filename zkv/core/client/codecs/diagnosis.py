@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from zkv.core.client.codecs.object_state import DICTS, attributes_of, fields_of, layout_of
+from zkv.core.client.codecs.object_state import DICTS, attributes_of, fields_of, layout_of, parts_of
 from zkv.core.client.codecs.shortcuts import SCALARS, is_surely_equal
 
 ENCODING_ERRORS: Final = (TypeError, ValueError, OverflowError, msgspec.EncodeError)
@@ -190,5 +190,5 @@ def _replaced(given: object, decoded: object) -> _Change:
 def _parts(value: Any) -> dict[str, Any]:
     """The items or fields of a value, by their places in it."""
     if isinstance(value, (*DICTS, list, tuple)):
-        return {f"[{key!r}]": item for key, item in (value.items() if isinstance(value, DICTS) else enumerate(value))}
+        return {f"[{key!r}]": item for key, item in parts_of(value)}
     return {f".{name}": field for name, field in (fields_of(value) | _extra_fields(value)).items()}

@@ -14,7 +14,7 @@ Convert: TypeAlias = Callable[[Any, Any], Any]  # makes a value of a type from i
 
 def extra_type(kind: Any) -> Any:
     """Return the type of the items that a TypedDict or its base allows beside its fields, or None."""
-    if not isinstance(kind, type) or not hasattr(kind, "__extra_items__") or kind.__closed__:
+    if get_origin(kind) or not hasattr(kind, "__extra_items__") or kind.__closed__:
         return None
     if repr(extra := kind.__extra_items__).endswith("NoExtraItems"):  # typing_extensions has its own
         return next(filter(None, (extra_type(get_origin(one) or one) for one in kind.__orig_bases__)), None)
@@ -41,7 +41,7 @@ def _add(info: Any, value: Any, plain: Any, convert: Convert) -> None:
         return
     for part in _parts(info, value, plain):
         _add(*part, convert)
-    if isinstance(info, inspect.TypedDictType) and isinstance(value, dict):
+    if isinstance(info, inspect.TypedDictType) and isinstance(value, dict) and isinstance(plain, dict):
         cls: Any = info.cls
         if (extra := extra_type(get_origin(cls) or cls)) is not None:
             value.update({name: convert(extra, one) for name, one in plain.items() if name not in value})

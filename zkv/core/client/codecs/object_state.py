@@ -15,6 +15,7 @@ import msgspec
 # These say how an object was made, and are no part of its value.
 BOOKKEEPING: Final = ("__orig_class__", "__pydantic_fields_set__", "__pydantic_initialised__", "_attrs_cached_hash")
 DICTS: Final[tuple[Any, ...]] = (dict, getattr(builtins, "frozendict", dict))  # Python 3.14 has no frozendict
+CONTAINERS: Final[tuple[Any, ...]] = (*DICTS, list, tuple, set, frozenset)
 
 
 class Layout(NamedTuple):
@@ -103,6 +104,12 @@ def parts_of(value: Any) -> Iterable[tuple[object, object]]:
     if isinstance(value, Mapping):
         return value.items()
     return (fields_of(value) | (getattr(value, "__pydantic_extra__", None) or {})).items()
+
+
+def items_in(container: Any) -> Iterable[object]:
+    """Return the items of one of the CONTAINERS. Those of a dict are its values."""
+    items: Iterable[object] = container.values() if issubclass(type(container), DICTS) else container
+    return items
 
 
 def as_json(value: object) -> object:

@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final, NewType, TypeAlias, TypeAliasType, get
 import msgspec
 
 from zkv.core.client.codecs.extra_items import extra_type
-from zkv.core.client.codecs.object_state import DICTS, attributes_of, is_record
+from zkv.core.client.codecs.object_state import CONTAINERS, attributes_of, is_record, items_in
 
 Check: TypeAlias = Callable[[Any], object]
 ALIAS_TARGETS: Final = ("__value__", "__supertype__")  # of a `type` statement, and of a NewType
@@ -38,8 +38,8 @@ def validator_of(kind: Any) -> Check | None:
         return None
 
     def objects_in(value: Any) -> Iterable[object]:
-        if isinstance(value, (*DICTS, list, tuple, set, frozenset)):
-            return value.values() if isinstance(value, DICTS) else value
+        if isinstance(value, CONTAINERS):
+            return items_in(value)
         return attributes_of(value).values() if type(value) in checks else ()
 
     def validate(value: object) -> None:

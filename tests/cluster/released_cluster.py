@@ -23,6 +23,7 @@ from zkv.testing.cluster import coordinator_names
 LAST_VERSION, LAST_RELEASE = "0.9.0", "090f6fba"
 REFUSED_RELEASE = "5b7480b1"  # the one before it
 LAST_FORMAT = 10  # of its data directories, which keep that format until the upgrade is finished
+OTHER_REQUIREMENTS = ("PyStemmer>=3.1,<3.2",)  # of the last release, where today's code requires another version
 ROOT = Path(__file__).parents[2]
 COMPILED_RELEASES = ROOT / "build" / "releases"
 RUN_RELEASE = "import sys; sys.path.insert(0, sys.argv.pop(1)); from zkv.__main__ import main; main()"
@@ -59,6 +60,8 @@ def _compiled_release(commit: str) -> Path:
             partial = target.with_suffix(".partial")
             shutil.rmtree(partial, ignore_errors=True)  # an interrupted run has left it
             extract_files(commit, partial, "zkv")
+            install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", str(partial)]
+            subprocess.run([*install, *OTHER_REQUIREMENTS], check=True)
             subprocess.run([sys.executable, "-m", "compileall", "-q", partial], check=True)
             partial.rename(target)
     return target

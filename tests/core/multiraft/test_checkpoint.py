@@ -38,6 +38,7 @@ def checkpoint(trio: Trio, name: str) -> None:
     assert trio.machines[name].checkpoint()
 
 
+@pytest.mark.rule(3)
 def test_raft_state_survives_checkpoint(trio: Trio) -> None:
     leader = trio.leader()
     checkpoint(trio, leader)

@@ -89,3 +89,22 @@ def test_model_returns_them_in_their_type(model):
 def test_model_refuses_a_stored_item_of_another_type():
     with pytest.raises(ZkvError):
         ModelMapping(Plan, "utc", "plans").read({"_id": 1, "dates": {"name": "move", "due": 7}})
+
+
+@dataclass
+class SortedPlan:
+    steps: list[Dates]
+
+    def __post_init__(self):
+        self.steps = sorted(self.steps, key=lambda step: step["name"])[-2:]
+
+
+def test_post_init_gives_no_step_the_items_of_another():
+    mapping, codec = ModelMapping(SortedPlan, "utc", "plans"), ValueCodec("plans", SortedPlan)
+    stored = [{"name": name} for name in "cba"]
+    assert mapping.read({"_id": 1, "steps": stored}).steps == [{"name": "b"}, {"name": "c"}]
+    with pytest.raises(ZkvError, match="would run without the extra items"):
+        mapping.read({"_id": 1, "steps": [{"name": "b", "due": "2027-01-02"}, {"name": "a"}]})
+    for write in (mapping.document, lambda plan: codec.encode("key", plan)):
+        with pytest.raises(ZkvError, match="would run without the extra items"):
+            write(SortedPlan([DATES]))

@@ -7,9 +7,14 @@ from functools import lru_cache
 from types import SimpleNamespace
 from typing import Any, Final, Never, TypeAlias, get_args, get_origin, get_type_hints
 
-from msgspec import inspect
+from msgspec import ValidationError, inspect
 
 Convert: TypeAlias = Callable[[Any, Any], Any]  # makes a value of a type from its plain form
+_HOOKS: Final = ("__post_init__", "__attrs_post_init__")
+_AFTER_HOOK: Final = (
+    "the `__post_init__` of {} would run without the extra items of a TypedDict; declare that field as a dict, or use "
+    "a pydantic model"
+)
 
 
 def extra_type(kind: Any) -> Any:
@@ -29,7 +34,10 @@ def extra_type(kind: Any) -> Any:
 
 
 def add_extra_items(kind: Any, value: Any, plain: Any, convert: Convert) -> None:
-    """Put the extra items of `plain` into each TypedDict within `value`, which msgspec has made of it as `kind`."""
+    """Put the extra items of `plain` into each TypedDict within `value`, which msgspec has made of it as `kind`.
+
+    Raises ValidationError if such items lie within an object whose `__post_init__` has already run without them.
+    """
     _add(_type_info(kind), value, plain, convert)
 
 
@@ -39,6 +47,10 @@ _type_info: Final[Callable[[Any], inspect.Type]] = lru_cache(256)(inspect.type_i
 def _add(info: Any, value: Any, plain: Any, convert: Convert) -> None:
     if not isinstance(plain, dict | list):
         return
+    if any(hasattr(type(value), hook) for hook in _HOOKS):  # it may have moved or read the TypedDicts
+        if _has_extra_items(info, plain):
+            raise ValidationError(_AFTER_HOOK.format(type(value).__name__))
+        return
     for part in _parts(info, value, plain):
         _add(*part, convert)
     if isinstance(info, inspect.TypedDictType) and isinstance(value, dict) and isinstance(plain, dict):
@@ -47,8 +59,21 @@ def _add(info: Any, value: Any, plain: Any, convert: Convert) -> None:
             value.update({name: convert(extra, one) for name, one in plain.items() if name not in value})
 
 
+def _has_extra_items(info: Any, plain: Any) -> bool:
+    if not isinstance(plain, dict | list):
+        return False
+    if isinstance(info, inspect.TypedDictType) and isinstance(plain, dict):
+        cls: Any = info.cls
+        if extra_type(get_origin(cls) or cls) and not plain.keys() <= {one.name for one in info.fields}:
+            return True
+    return any(_has_extra_items(part, own) for part, _, own in _parts(info, plain, plain))
+
+
 def _parts(info: Any, value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
-    """List the parts of a value, each with its type and its plain form. Of a union, only the fitting type has any."""
+    """List the parts of a value, each with its type and its plain form. Of a union, only the fitting type has any.
+
+    A caller without a value passes `plain` in its place.
+    """
     match info:
         case inspect.Metadata():
             return [(info.type, value, plain)]
@@ -56,13 +81,13 @@ def _parts(info: Any, value: Any, plain: Any) -> list[tuple[Any, Any, Any]]:
             return [(one, value, plain) for one in info.types]
         case inspect.TypedDictType() if isinstance(value, dict):
             return [(one.type, value[one.name], plain[one.name]) for one in info.fields if one.name in value]
-        case inspect.TupleType() if isinstance(value, tuple):
+        case inspect.TupleType() if isinstance(value, list | tuple):
             return list(zip(info.item_types, value, plain, strict=True))
         case inspect.ListType() | inspect.VarTupleType() if isinstance(value, list | tuple):
             return [(info.item_type, *pair) for pair in zip(value, plain, strict=True)]
     if hasattr(info, "value_type") and isinstance(plain, dict) and hasattr(value, "values"):
         return [(info.value_type, *pair) for pair in zip(value.values(), plain.values(), strict=True)]
-    if not hasattr(info, "fields") or type(value) is not (get_origin(info.cls) or info.cls):
+    if not hasattr(info, "fields") or (value is not plain and type(value) is not (get_origin(info.cls) or info.cls)):
         return []
     if isinstance(plain, list):  # a named tuple, or a Struct that is stored as an array, perhaps after its tag
         items = plain[getattr(info, "tag", None) is not None :]

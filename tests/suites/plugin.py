@@ -6,6 +6,7 @@ A test is *plain* if it has none of the marks `slow`, `timing` and `release`, an
 |---|---|
 | quick | the plain ones, except those that are recorded as long |
 | gate | the plain ones, the witnesses, and a turn of the *variants*: the other tests without the mark `release` |
+| failed | those that have failed in earlier runs, and have not passed since |
 | full | all; a test fails if it lacks a program or package |
 """
 
@@ -25,7 +26,7 @@ from tests.suites.machine_lock import machine_lock
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("suites")
-    group.addoption("--suite", choices=("quick", "gate", "full"), default="quick", help="the suite to run")
+    group.addoption("--suite", choices=("quick", "gate", "failed", "full"), default="quick", help="the suite to run")
     group.addoption("--part", type=_part, default=(1, 1), metavar="K/N", help="run part K of N parts of the suite")
     group.addoption("--record-durations", action="store_true", help="write tests/suites/durations.json")
 
@@ -43,9 +44,10 @@ def pytest_xdist_auto_num_workers() -> Generator[None, int, int]:
     return (yield) + 1
 
 
+@pytest.hookimpl(trylast=True)  # pytest's own hook creates the cache
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(Suite(config))
-    config.pluginmanager.register(RequiredPrograms(for_all=config.option.suite == "full"))
+    config.pluginmanager.register(RequiredPrograms(config.option.suite))
     if hasattr(config, "workerinput"):
         config.pluginmanager.register(StaggeredCollection(config.workerinput))
         config.pluginmanager.register(TimingTestsAlone(Path(config.option.basetemp).parent))
@@ -53,7 +55,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(FailuresAtOnce(config))
     if config.option.record_durations:
         has_filter = config.option.keyword or config.option.markexpr or any("::" in one for one in config.args)
-        if config.option.suite == "quick" or has_filter:
+        if config.option.suite in ("quick", "failed") or has_filter:
             raise pytest.UsageError("--record-durations needs whole files: use --gate or --full, without -k and -m")
         config.pluginmanager.register(DurationRecorder(config))
 
@@ -102,6 +104,7 @@ class Suite:
         self._name, self._root = config.option.suite, config.rootpath
         self._record = durations.load(self._root)
         texts = {file: (self._root / file).read_text() for file in selection.all_files(self._root)}
+        self._failed = set(config.cache.get("cache/lastfailed", {})) if self._name == "failed" else set()
         has_turn = self._name == "gate" and not config.option.record_durations
         self._turn = self._choose_turn(texts) if has_turn else []
         self._seconds = self._seconds_of_files(texts)
@@ -116,6 +119,8 @@ class Suite:
     def _seconds_of_files(self, texts: dict[str, str]) -> dict[str, float]:
         if self._name == "full":
             return durations.seconds_of(self._record, texts)
+        if self._name == "failed":
+            return durations.seconds_of(self._record, texts.keys() & map(_file_of, self._failed))
         files = [file for file, text in texts.items() if selection.can_have_plain_test(text)]
         if self._name == "quick":
             return {file: durations.quick_seconds(self._record, [file]) for file in files}
@@ -142,6 +147,8 @@ class Suite:
         self._sort(items)
 
     def _always_has(self, item: pytest.Item, entry: str) -> bool:
+        if self._name == "failed":
+            return not self._failed.isdisjoint((item.nodeid, _file_of(item.nodeid)))
         if self._name == "quick":
             return _is_plain(item) and (entry == QUICK or entry not in self._record.get(_file_of(item.nodeid), {}))
         return self._name == "full" or entry not in (VARIANTS, RELEASE)
@@ -207,8 +214,8 @@ class TimingTestsAlone:
 class RequiredPrograms:
     """Turns the skip of a slow witness, or of any test, into a failure, unless no installation could avoid it."""
 
-    def __init__(self, *, for_all: bool) -> None:
-        self._for_all = for_all
+    def __init__(self, suite: str) -> None:
+        self._for_all, self._for_files_of_witnesses = suite == "full", suite != "quick"
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
@@ -218,9 +225,13 @@ class RequiredPrograms:
         return report
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_make_collect_report(self) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    def pytest_make_collect_report(
+        self, collector: pytest.Collector
+    ) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
         report = yield
-        if report.skipped and self._for_all:
+        if report.skipped and (
+            self._for_all or (self._for_files_of_witnesses and selection.has_witness(collector.path.read_text()))
+        ):
             self._fail_if_avoidable(report)
         return report
 

@@ -101,6 +101,18 @@ def test_witness_cannot_vanish_by_a_renamed_case_or_a_missing_program(project: P
     assert "cases that do not exist: ['test_witness[b]']" in run_pytest(project, "--suite=gate").stdout
     (project / "tests/test_one.py").write_text(MARKED_TESTS.replace("(case): pass", "(case): pytest.skip('no helm')"))
     assert "no helm\nThis suite must not skip the test" in run_pytest(project, "--suite=gate").stdout
+    (project / "tests/test_one.py").write_text(f"{MARKED_TESTS}\npytest.importorskip('absent_package')")
+    assert "This suite must not skip the test" in run_pytest(project, "--suite=gate").stdout
+
+
+@pytest.mark.slow
+def test_only_the_failures_are_repeated_and_none_after_a_renaming(project: Path) -> None:
+    file = project / "tests/test_one.py"
+    file.write_text("def test_bad(): assert 0\ndef test_good(): pass\n")
+    run_pytest(project)
+    assert "1 failed, 1 deselected" in run_pytest(project, "--suite=failed").stdout
+    file.write_text("def test_renamed(): pass\ndef test_good(): pass\n")
+    assert " 2 deselected in " in run_pytest(project, "--suite=failed").stdout
 
 
 @pytest.mark.slow

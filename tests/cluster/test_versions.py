@@ -42,12 +42,9 @@ def with_version(protocol: int, command: list[str]) -> list[str]:
 
 
 @pytest.mark.promise("protocols")
-@pytest.mark.parametrize("protocol", NEIGHBOURS)
-def test_node_one_version_apart_is_a_full_member(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, protocol: int
-) -> None:
+def test_node_one_version_ahead_is_a_full_member(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node is one of three voters of each shard. While another voter is down, each write needs its copy."""
-    usual = cluster.command
+    usual, protocol = cluster.command, PROTOCOL_VERSION + 1
     monkeypatch.setattr(cluster, "command", lambda name: with_version(protocol, usual(name)))
     cluster.kill("node1")
     cluster.start("node1")

@@ -59,5 +59,5 @@ def test_map_that_the_last_release_has_recovered_is_ignored_after_the_finish(pro
     node.from_coordinator(m.Registered(77, recovered, protocol))
     node.from_coordinator(m.MapAnswer(0, recovered))
     is_refused = protocol < PROTOCOL_VERSION
-    assert (node.follower.map.version == own.version, node.finished_protocol) == (is_refused, PROTOCOL_VERSION)
+    assert (node.follower.map.version == own.version, node.follower.finished) == (is_refused, PROTOCOL_VERSION)
     assert any("start it with the new release" in line for line in node.turn().events) is is_refused

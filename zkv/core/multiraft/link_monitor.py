@@ -76,8 +76,8 @@ class LinkMonitor:
 
     def echo_timestamps(self, peer: NodeId) -> tuple[int, int]:
         """The last timestamp of the peer on each of its two links. The next frame returns them."""
-        messages, snapshots = self._peers[peer].links
-        return messages.received_ms, snapshots.received_ms
+        known = self._peers.get(peer)
+        return (0, 0) if known is None else (known.links[RAFT_LINK].received_ms, known.links[BULK_LINK].received_ms)
 
     def sent(self, peer: NodeId, kind: int, now_ms: int, *, empty: bool) -> None:
         """Note a frame sent at `now_ms` on the link of this `kind`. Unless `empty`, it awaits an acknowledgement.

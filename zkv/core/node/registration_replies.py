@@ -29,8 +29,7 @@ class RegistrationReplies:
         """Follow this coordinator and its map if they fit the node. Return the node's cluster from now on."""
         if cluster and message.cluster != cluster:
             return cluster
-        finished = self._follower.map.finished if self._follower.map is not None else 0
-        refusal = versions.server_refusal("it", message.protocol, "this node", finished)
+        refusal = versions.server_refusal("it", message.protocol, "this node", self._follower.finished)
         self.is_from_refused_release = bool(refusal)
         if refusal:
             self.refused(refusal, out)

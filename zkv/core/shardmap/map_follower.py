@@ -39,6 +39,11 @@ class MapFollower:
         """Whether a snapshot must be requested: at the start, after a gap, and in a new incarnation."""
         return self._wants_snapshot
 
+    @property
+    def finished(self) -> int:
+        """The finished protocol, which says which `new_forms` may be stored. 0: it is unknown."""
+        return self.map.finished if self.map is not None else 0
+
     def voters_of(self, info: ShardDescriptor) -> int:
         """Return how many voters a write level counts: the shard's, but at most its table's replica count.
 

@@ -9,8 +9,8 @@
 | `variants` | its other tests, which the gate runs in turns |
 | `release` | its tests that only the full suite runs |
 
-The seconds are those of three workers on two fast cores, so a run takes about a third of their sum. A recording on
-another machine is scaled to them.
+A run of three workers on two fast cores takes about a quarter of their sum, and one on slow cores half of it. A
+recording is scaled to the earlier record, so the seconds keep this meaning on any machine.
 """
 
 import json
@@ -21,7 +21,7 @@ from pathlib import Path
 QUICK, VARIANTS, RELEASE = "quick", "variants", "release"
 
 QUICK_BUDGET_S = 310  # with the installation and the collection, three minutes
-GATE_BUDGET_S = 2_400  # of plain tests, witnesses and turns; with the other steps of `.ci/run`, twenty minutes
+GATE_BUDGET_S = 4_000  # of plain tests, witnesses and turns; with the other steps of `.ci/run`, twenty minutes
 LONG_S = 0.2  # a plain test leaves the quick suite if its cases together take so long
 UNRECORDED_FILE_S = 1
 UNRECORDED_SLOW_S = 20  # for a slow witness, and for the variants of a file

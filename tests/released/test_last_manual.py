@@ -52,6 +52,7 @@ def test_changelog_names_each_break() -> None:
 
 @pytest.mark.promise("upgrade")
 @pytest.mark.cluster
+@pytest.mark.timeout(900)
 def test_guides_run(tmp_path: Path) -> None:
     release, reader = tmp_path / "release", tmp_path / "reader"
     extract_files(LAST_RELEASE, release, "docs", "mkdocs.yml")

@@ -62,10 +62,13 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
-    """Refuse a mark that names a case which its test does not have: that witness would never run."""
+    """Refuse a mark that names a case which its test does not have, or that turns a witness off."""
     report = yield
     tests = [one for one in report.result if isinstance(one, pytest.Function)]
     named = {f"{test.originalname}[{case}]" for test in tests for cases in _witness_cases(test) for case in cases}
+    witnesses = [test for test in tests if _witness_cases(test)]
+    if off := [test.name for test in witnesses if any(map(test.get_closest_marker, ("skip", "xfail")))]:
+        report.outcome, report.longrepr = "failed", f"a witness must have no mark `skip` or `xfail`: {off}"
     if missing := named - {test.name for test in tests}:
         report.outcome, report.longrepr = "failed", f"a mark names cases that do not exist: {sorted(missing)}"
     return report

@@ -101,6 +101,8 @@ def test_witness_cannot_vanish_by_a_renamed_case_or_a_missing_program(project: P
     assert "cases that do not exist: ['test_witness[b]']" in run_pytest(project, "--suite=gate").stdout
     (project / "tests/test_one.py").write_text(MARKED_TESTS.replace("(case): pass", "(case): pytest.skip('no helm')"))
     assert "no helm\nThis suite must not skip the test" in run_pytest(project, "--suite=gate").stdout
+    (project / "tests/test_one.py").write_text(f"{MARKED_TESTS}\npytestmark = pytest.mark.xfail")
+    assert "a witness must have no mark `skip` or `xfail`" in run_pytest(project, "--suite=gate").stdout
     (project / "tests/test_one.py").write_text(f"{MARKED_TESTS}\npytest.importorskip('absent_package')")
     assert "This suite must not skip the test" in run_pytest(project, "--suite=gate").stdout
 

@@ -49,12 +49,17 @@ class Plan:
     others: dict[int, list[Dates | None]] = field(default_factory=dict)
 
 
+@dataclass
+class Steps:
+    steps: list[Dates | int | None]
+
+
 class CheckedPlan(BaseModel):
     dates: Dates
 
 
 DATES: Dates = {"name": "move", "due": date(2027, 1, 2)}
-MODELS = [Plan(DATES, {1: [None, DATES]}), CheckedPlan(dates=DATES), Renamed(DATES)]
+MODELS = [Plan(DATES, {1: [None, DATES]}), CheckedPlan(dates=DATES), Renamed(DATES), Steps([1, DATES, {"name": "a"}])]
 
 
 @pytest.mark.parametrize(

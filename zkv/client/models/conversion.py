@@ -103,7 +103,7 @@ class Conversion:
     def _object(self, stored: Document, read: Document, shape: Shape, place: str) -> Document:
         if shape.models and not shape.allows(object):
             kind = self._values.model_of(read, shape)
-            if not shape.entries.options or all(one.stored in read for one in fields_in(kind)):  # else it is a dict
+            if not shape.may_be_dict or all(one.stored in read for one in fields_in(kind)):  # else it is a dict
                 new = self._fields(stored, read, kind, fields_in(kind))
                 return {name: new[name] for name in read} if new.keys() == read.keys() else new
         if stored.keys() != read.keys() and len(respelled := with_read_keys(shape, stored)) == len(stored):

@@ -115,6 +115,11 @@ class Shape:
         return _distinct(found)
 
     @cached_property
+    def may_be_dict(self) -> bool:
+        """Whether an alternative is a dict with free keys, and not a model that only allows further fields."""
+        return any(kind is object or (_extends(kind, Mapping) and not has_fields(kind)) for kind, _ in self.options)
+
+    @cached_property
     def keys(self) -> "Shape":
         """The shape of the keys of a dict, if its annotation has one."""
         return Shape(*(found[0] for kind, found in self.options if _extends(kind, Mapping) and found))

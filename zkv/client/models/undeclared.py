@@ -125,8 +125,7 @@ class Merge:
         if not shape.models:
             return self._entries(_by_shown_keys(stored, shown, shape), shown, new, shape.entries, written)
         kind = self._values.model_of(new, shape)
-        may_be_dict = shape.entries.options and len(shape.options) > len(shape.models)
-        is_free = may_be_dict and not {one.stored for one in fields_in(kind)} <= new.keys() & shown.keys()
+        is_free = shape.may_be_dict and not {one.stored for one in fields_in(kind)} <= new.keys() & shown.keys()
         has_other_id = written is SAVED and _has_id(stored, shown) and _id_of(shown) != _id_of(new)
         if kind is not self._values.model_of(shown, shape) or is_free or has_other_id:
             return new

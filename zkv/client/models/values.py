@@ -162,7 +162,7 @@ class Values:
 
     def _store_entries(self, entries: Mapping[Any, Any], shape: Shape, place: str) -> dict[str, Any]:
         stored = {}
-        has_fields = shape.models and (not shape.entries.options or len(shape.options) == len(shape.models))
+        has_fields = shape.models and not shape.may_be_dict
         for key, value in entries.items():
             name = text_of(key.value if isinstance(key, Enum) else key)
             found = shape.field(name) if has_fields else (name, shape.entries)

@@ -2,7 +2,7 @@
 
 Begin with `filter`. It compiles the operators on each field with `conditions`, and finds the field's values through
 arrays with `path_search`. `projection` and `sort` do the rest of a `find`. For the store's planner, `normal_form`
-gives a filter one spelling, `index_ranges` derives from that the `intervals` that an index must search, and
+gives a filter one spelling, `index_ranges` derives from that the intervals that an index must search, and
 `used_paths` lists the fields to decode.
 """
 

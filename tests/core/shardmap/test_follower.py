@@ -152,6 +152,7 @@ def test_buffer_overflow_needs_newer_snapshot() -> None:
     assert (version_of(follower), follower.wants_snapshot) == (5, False)
 
 
+@pytest.mark.rule(25)
 def test_older_snapshot_does_not_replace_the_map() -> None:
     follower = follower_at(8)
     follower.on_snapshot(snapshot(7))

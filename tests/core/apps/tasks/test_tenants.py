@@ -120,6 +120,7 @@ def test_all_rows_of_a_dropped_tenant_are_deleted(site: TaskSite) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.rule(103)
 def test_a_copy_keeps_its_jobs_and_runs_them_after_its_release(site: TaskSite) -> None:
     old_id, dispatcher = create(site, "acme"), site.dispatcher(MAIL, SERIAL)
     (dead,) = enqueue(site, "acme", MAIL)

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from tests.backup.saved import KEY, OTHER_KEY, saved
 from tests.backup.seaweedfs import s3, s3_server  # noqa: F401
-from zkv.backup.format import MAGIC, READABLE_MAGICS
+from zkv.backup.format import READABLE_MAGICS
 from zkv.backup.locations import open_location
 from zkv.cli.main import run
 
@@ -99,7 +99,7 @@ def test_cuts_and_changed_bytes(restore: Restore, key: bytes | None, value_bytes
     def refuses(offset: int, from_end: bool, change: int) -> None:
         place = len(data) - 1 - offset if from_end else offset
         changed = data[:place] + bytes([data[place] ^ change]) + data[place + 1 :]
-        is_harmless = data.startswith(MAGIC) and changed.startswith(READABLE_MAGICS)  # All are read alike.
+        is_harmless = all(one.startswith(READABLE_MAGICS) for one in (data, changed))  # All are read alike.
         for damaged in [data[:place], *([] if is_harmless else [changed])]:
             refused.append(restore(damaged, key))
             assert refused[-1] != ACCEPTED

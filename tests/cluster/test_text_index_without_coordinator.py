@@ -17,7 +17,7 @@ class Note:
     text: str
 
 
-def test_the_index_is_plain_at_first_and_ranked_by_a_migration() -> None:
+def test_the_index_is_built_and_needs_no_rebuild() -> None:
     with Cluster(nodes=1) as cluster, cluster.client(timeout_s=3) as client:
         app = client.app("desk")
         shared = app.collection("notes", Note, indexes=TEXT)
@@ -30,5 +30,4 @@ def test_the_index_is_plain_at_first_and_ranked_by_a_migration() -> None:
                 assert notes.search("shipp").to_list() == [Note(1, "shipping")]
         cluster.start("coordinator")
         cluster.wait_until_whole()
-        assert [step.what for step in app.migrate().steps] == 2 * ["rebuild the index text_text"]
         assert app.migrate().steps == []

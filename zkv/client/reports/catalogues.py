@@ -11,17 +11,15 @@ from typing import Any, Final, NamedTuple
 
 from zkv.client import guards
 from zkv.client.migrations.declarations import Declarations
-from zkv.client.reports.casts import require_exact
 from zkv.client.reports.columns import Column, collision, quoted
-from zkv.client.reports.decimals import Digits
+from zkv.client.reports.decimals import ColumnDigits
 from zkv.client.reports.instances import Instance, duckdb
 from zkv.client.reports.parameters import Parameters
-from zkv.client.reports.plans import bound, needs_of
-from zkv.client.reports.tables import Table, base_model, secrets_of
-from zkv.client.reports.zones import has_local_times, require_local_arguments
+from zkv.client.reports.plans import needs_of
+from zkv.client.reports.tables import TENANT, Need, Table, base_model, secrets_of
+from zkv.client.reports.typed_queries import TypedQuery, typed_query
 from zkv.errors import InvalidRequest
 
-TENANT: Final = "tenant"
 TENANTS: Final = "tenants"
 TENANTS_COLUMNS: Final = f"{TENANT} VARCHAR, held BOOLEAN"
 _ONLY_OF_ALL_TENANTS: Final = (f"column {TENANT} not found", f"table with name {TENANTS} does not exist")
@@ -29,26 +27,11 @@ _KEPT_MAX: Final = 512  # plans of one catalogue
 _PLANNER_BYTES: Final = 32 * 1024 * 1024
 
 
-class Need(NamedTuple):
-    """A table with all its `columns`, of which a query reads the `used` ones."""
-
-    table: Table
-    columns: list[Column]
-    used: list[Column]
-
-
 class Plan(NamedTuple):
-    """What a query reads. `are_naive` has, for each table of which it reads datetimes, whether they lack a zone.
+    """What a query reads."""
 
-    In an exact plan, it also has True if the query computes local times. `cuts_times` has, for each of these tables,
-    whether it cuts datetimes to milliseconds. If so, the query's values are cut too, as those of a filter are.
-    """
-
-    statement: Any
     needs: list[Need]
     lists_tenants: bool
-    are_naive: frozenset[bool]
-    cuts_times: frozenset[bool]
 
 
 class Catalogue:
@@ -72,10 +55,10 @@ class Catalogue:
         """Check a query, unless that was done. Raises InvalidRequest."""
         return self._once((query, parameters.names), self._plan, query, parameters)
 
-    def exact_plan(self, query: str, parameters: Parameters, digits: Digits) -> Plan:
-        """Return the plan for tables with these digits. Raises InvalidRequest if DuckDB would change a value."""
-        key = query, parameters.names, digits.sql, *parameters.precisions
-        return self._once(key, self._exact_plan, query, parameters, digits)
+    def typed(self, query: str, needs: list[Need], parameters: Parameters, digits: ColumnDigits) -> TypedQuery:
+        """Return the query for tables with these digits. Raises InvalidRequest if DuckDB would change a value."""
+        key = query, parameters.form, digits
+        return self._once(key, typed_query, self._planner, query, needs, parameters, digits)
 
     def _add(self, table: Table) -> None:
         columns = table.columns()
@@ -93,34 +76,21 @@ class Catalogue:
         return found[0]
 
     def _plan(self, query: str, parameters: Parameters) -> Plan:
-        with self._planner(Digits()) as connection:
+        with self._planner(ColumnDigits()) as connection:
             used = needs_of(connection, query, parameters.values)
-            [statement] = connection.extract_statements(query)
         needs = [
             Need(table, columns, [one for one in columns if one.name in used[name]])
             for name, (table, columns) in self._tables.items()
             if name in used
         ]
-        timed = [need.table for need in needs if any(one.type.has_times for one in need.used)]
-        are_naive, cuts_times = frozenset(one.is_naive for one in timed), frozenset(one.cuts_times for one in timed)
-        return Plan(statement, needs, self._all_tenants and TENANTS in used, are_naive, cuts_times)
-
-    def _exact_plan(self, query: str, parameters: Parameters, digits: Digits) -> Plan:
-        plan = self.plan(query, parameters)
-        with self._planner(digits) as connection:
-            _, operators = bound(connection, query, parameters.values)
-        require_exact(operators, digits)
-        are_naive = plan.are_naive | parameters.are_naive
-        if False in are_naive:
-            require_local_arguments(operators)
-        return plan._replace(are_naive=are_naive | {True}) if has_local_times(operators) else plan
+        return Plan(needs, self._all_tenants and TENANTS in used)
 
     @contextmanager
-    def _planner(self, digits: Digits) -> Iterator["duckdb.DuckDBPyConnection"]:
+    def _planner(self, digits: ColumnDigits) -> Iterator["duckdb.DuckDBPyConnection"]:
         """Return a connection that has the empty tables, and explain its errors."""
         tables = {TENANTS: TENANTS_COLUMNS} if self._all_tenants and TENANTS not in self._refused else {}
         for name, (table, columns) in self._tables.items():
-            own = [f"{quoted(one.name)} {one.type.sql(digits)}" for one in columns]
+            own = [f"{quoted(one.name)} {one.type.sql(digits.of(name, one.name))}" for one in columns]
             tables[name] = ", ".join([f"{TENANT} VARCHAR", *own] if self._all_tenants and table.per_tenant else own)
         try:
             with _planners().having(tables) as connection:

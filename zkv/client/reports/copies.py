@@ -8,14 +8,15 @@ from itertools import count
 from math import ceil, isfinite
 from typing import Final
 
-from zkv.client.reports.catalogues import TENANT, TENANTS, TENANTS_COLUMNS, Need, Plan
+from zkv.client.reports.catalogues import TENANTS, TENANTS_COLUMNS
 from zkv.client.reports.deadlines import Deadline
-from zkv.client.reports.decimals import Digits
+from zkv.client.reports.decimals import ColumnDigits
 from zkv.client.reports.instances import Instance, duckdb
-from zkv.client.reports.parameters import Parameters, with_cut_times
+from zkv.client.reports.parameters import Parameters
 from zkv.client.reports.results import Query
 from zkv.client.reports.stored_tables import StoredTable
-from zkv.client.reports.tables import Table
+from zkv.client.reports.tables import TENANT, Need, Table
+from zkv.client.reports.typed_queries import TypedQuery
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.following.batches import Batch, Rows, Scope, Source
 from zkv.documents.store.following.expiry_times import expiry_times
@@ -89,25 +90,24 @@ class Copy:
         self.source.confirm()
         self.is_sound = True
 
-    def show(self, needs: Sequence[Need], digits: Digits) -> None:
+    def show(self, needs: Sequence[Need], digits: ColumnDigits) -> None:
         """Prepare the views of a report. Raises CodecError if a value that it reads does not fit its column."""
         for need in needs:
             table = self.tables[need.table.name]
             table.require_fit(need.used)
             self.is_sound = False
-            table.show(digits if any(one.type.has_decimals for one in need.used) else None)
+            table.show(digits)
             self.is_sound = True
 
-    def query[T](self, plan: Plan, parameters: Parameters, fetch: Callable[[Query], T], deadline: Deadline) -> T:
+    def query[T](self, typed: TypedQuery, parameters: Parameters, fetch: Callable[[Query], T], deadline: Deadline) -> T:
         """Call `fetch` in a read-only transaction, which ends at the deadline."""
-        values = with_cut_times(parameters.values) if True in plan.cuts_times else parameters.values
         connection, left_s = self._connection, deadline.left_s()
         self.is_sound = False
         try:
             self.instance.set("max_execution_time", ceil(left_s * 1_000) + 1 if isfinite(left_s) else 0)
             connection.execute(self._begin)
             with deadline.interrupting(connection.interrupt):
-                return fetch(Query(connection, plan.statement, values, plan.are_naive))
+                return fetch(typed.on(connection, parameters))
         finally:
             with suppress(duckdb.Error):  # the copy is then closed, and the caller gets the outcome of the query
                 connection.abort()

@@ -53,6 +53,16 @@ class Digits:
         return f"DECIMAL({min(max(self.whole, _WHOLE_MIN) + self.scale, DECIMAL_DIGITS_MAX)},{self.scale})"
 
 
+class ColumnDigits(tuple[tuple[str, str, int, int], ...]):
+    """The table, name, `whole` and `scale` of each column with decimals that a report reads."""
+
+    __slots__ = ()
+
+    def of(self, table: str, column: str) -> Digits:
+        """Return the digits of a column. One that the report does not read has the fewest."""
+        return next((Digits(*one[2:]) for one in self if one[:2] == (table, column)), Digits())
+
+
 def widest(some: Iterable[Digits]) -> Digits:
     """Return the digits that cover all of these. They may not fit."""
     found = Digits()

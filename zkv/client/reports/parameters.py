@@ -1,6 +1,6 @@
 """Converts the values of a report's parameters to those that its columns have."""
 
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Hashable, Mapping, Sequence, Set
 from contextlib import suppress
 from datetime import UTC, datetime, time
 from decimal import Decimal
@@ -44,6 +44,11 @@ class Parameters:
     def names(self) -> tuple[str, ...] | int:
         """The names of the values, or else their number."""
         return tuple(self.values) if isinstance(self.values, dict) else len(self.values)
+
+    @property
+    def form(self) -> Hashable:
+        """All of the values that decides whether a query is exact."""
+        return self.names, *self.precisions
 
     def _converted(self, value: Any) -> Any:
         self._place += 1

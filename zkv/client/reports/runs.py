@@ -10,13 +10,11 @@ from typing import Final
 from zkv.client.reports.catalogues import catalogue_of
 from zkv.client.reports.copies import Copy
 from zkv.client.reports.deadlines import Ended
-from zkv.client.reports.decimals import Digits, widest
 from zkv.client.reports.instances import Instance, duckdb
-from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
-from zkv.client.reports.parameters import with_cut_times
 from zkv.client.reports.pool import MEMORY_VARIABLE, pool_of_process
 from zkv.client.reports.requests import ReportRequest, Surroundings
 from zkv.client.reports.results import Query
+from zkv.client.reports.typed_queries import digits_of, may_be_too_wide, require_fit
 from zkv.core.client.computation import rely_on_row, running
 from zkv.core.formats import apps, collection_ids, tenants
 from zkv.documents.store.following.batches import Batch, Moment, Scope
@@ -33,12 +31,7 @@ class CheckedReport:
         self._request, self._pool = request, pool_of_process()
         self._catalogue = catalogue_of(request.declared, all_tenants=request.scope.all_tenants)
         self._plan = plan = self._catalogue.plan(request.query, request.parameters)
-        if plan.are_naive and not request.parameters.are_naive <= plan.are_naive:
-            what = f"a datetime among the values has {'a' if True in plan.are_naive else 'no'} time zone"
-            raise InvalidRequest(f"{what}, unlike those of the tables", advice="give it as the model has it")
-        if len(plan.cuts_times) > 1 and with_cut_times(request.parameters.values) != request.parameters.values:
-            what = "a datetime among the values has microseconds, which only some of the collections cut off"
-            raise InvalidRequest(what, advice="remove them with `.replace(microsecond=0)`")
+        require_fit(plan.needs, request.parameters)
         names = [one.table.name for one in plan.needs if one.table.per_tenant]
         if names:
             request.require_tenant(names[0])
@@ -69,8 +62,7 @@ class CheckedReport:
         try:
             return self._query(around, copy, fetch)
         except InvalidRequest, duckdb.DataError, duckdb.BinderException:
-            needed = {one.table.name for one in self._plan.needs}
-            names = [name for name, table in copy.tables.items() if name in needed and table.may_be_too_wide]
+            names = may_be_too_wide(self._plan.needs, copy.tables)
             if not names or not copy.is_sound:
                 raise
         with self._pool.working(copy, around.deadline):
@@ -81,12 +73,12 @@ class CheckedReport:
         request, plan = self._request, self._plan
         if plan.needs or plan.lists_tenants:
             self._bind(copy, self._refresh(around, copy))
-        digits = self._digits(copy)
-        plan = self._catalogue.exact_plan(request.query, request.parameters, digits)
+        digits = digits_of(plan.needs, copy.tables, request.parameters)
+        typed = self._catalogue.typed(request.query, plan.needs, request.parameters, digits)
         with self._pool.working(copy, around.deadline):
-            copy.show(plan.needs, digits)
+            copy.show(plan.needs, typed.digits)
             self._pool.lend_threads(copy, sum(copy.tables[one.table.name].rows for one in plan.needs))
-            return copy.query(plan, request.parameters, fetch, around.deadline)
+            return copy.query(typed, request.parameters, fetch, around.deadline)
 
     def _refresh(self, around: Surroundings, copy: Copy) -> Moment:
         """Apply batches until the copy has each commit that was acknowledged by now."""
@@ -126,17 +118,6 @@ class CheckedReport:
                 if part.tenant is not None:
                     id = collection_ids.tenant_id_in(part.collection.id)
                     rely_on_row(apps.TABLE, tenants.row_key(self._scope.app, part.tenant), id)
-
-    def _digits(self, copy: Copy) -> Digits:
-        """Return the digits that all decimals of the report share. Raises InvalidRequest."""
-        used = [(need.table.name, one.name) for need in self._plan.needs for one in need.used if one.type.has_decimals]
-        own = [copy.tables[table].digits[column] for table, column in used]
-        digits = widest([*own, self._request.parameters.digits] if own else [])
-        if digits.fits:
-            return digits
-        what = f"the decimals of the report need {digits.whole} digits before the point and {digits.scale} after it"
-        advice = "round the values with `quantize`, or read the columns in separate reports"
-        raise InvalidRequest(f"{what}, and DuckDB has {DECIMAL_DIGITS_MAX} in all", advice=advice)
 
 
 def _explained(error: Exception) -> ZkvError:

@@ -13,10 +13,10 @@ from typing import Any, Final
 
 import msgspec
 
-from zkv.client.reports.catalogues import TENANT, Need
 from zkv.client.reports.columns import Column, Misfit, quoted
-from zkv.client.reports.decimals import Digits, widest
+from zkv.client.reports.decimals import ColumnDigits, Digits
 from zkv.client.reports.instances import duckdb
+from zkv.client.reports.tables import TENANT, Need
 from zkv.documents.scalars.types import shown
 from zkv.documents.store.following.batches import Part, Rows
 from zkv.documents.store.following.expiry_times import UNKNOWN_MS
@@ -45,7 +45,7 @@ class StoredTable:
         self._types: dict[str, str] = {}  # of the table in DuckDB, which the first rows create
         self._row = msgspec.defstruct("Row", [*_OWN, *self._columns], gc=False)
         self._statements: dict[str, Any] = {}
-        self._view: str | None = None  # the type of its decimals
+        self._view: dict[str, str] | None = None  # the types of its columns
         self._suspects: set[str] = set()  # the columns that can have misfits
         self._first_expiry: int | None = None
         self._may_have_unknown_expiry = False
@@ -101,21 +101,23 @@ class StoredTable:
                 raise CodecError(what, table=self.need.table.name, advice=advice)
             self._may_have_unknown_expiry = False
 
-    def show(self, digits: Digits | None) -> None:
-        """Let the view have all columns in their order. `digits` cover the decimals that a report reads, if any."""
+    def show(self, digits: ColumnDigits) -> None:
+        """Let the view have all columns in their order, and these digits."""
         self._adapt()
         self._compress()
-        if self._view is not None and (digits is None or self._view == digits.sql):
-            return
-        digits, values = digits or widest([]), {}
+        name, view, values = self.need.table.name, dict(self._view or self._types), {}
+        read = {one[1] for one in digits if one[0] == name}
         for place, column in self._columns.items():
-            wanted = column.type.sql(digits)
-            values[column.name] = place if self._types[place] == wanted else f"CAST({place} AS {wanted})"
+            if column.name in read:
+                view[place] = column.type.sql(digits.of(name, column.name))
+            values[column.name] = place if self._types[place] == view[place] else f"CAST({place} AS {view[place]})"
+        if view == self._view:
+            return
         absent = "error('zkv has not loaded this column')"
         parts = [f"{values.get(one.name, absent)} AS {quoted(one.name)}" for one in self.need.columns]
         selected = ", ".join([TENANT, *parts] if self._has_tenant else parts)
         self._connection.execute(f"CREATE OR REPLACE VIEW {self._visible} AS SELECT {selected} FROM {self._name}")
-        self._view = digits.sql
+        self._view = view
 
     def drop(self) -> None:
         """Delete the table and its view."""

@@ -20,6 +20,7 @@ from zkv.documents.store.layout.bson_codec import Document, decode, decode_joine
 from zkv.documents.store.layout.collection import Collection
 from zkv.errors import InvalidRequest
 
+TENANT: Final = "tenant"
 _PAGE_DOCUMENTS: Final = 256  # `field_cutting` takes many small documents together
 
 
@@ -87,6 +88,14 @@ class Table(NamedTuple):
         own = field.shape.annotations
         others = [hint for name, hints in self.secrets if name == field.stored and hints != own for hint in hints]
         return Shape(*own, *others) if others else field.shape
+
+
+class Need(NamedTuple):
+    """A table with all its `columns`, of which a query reads the `used` ones."""
+
+    table: Table
+    columns: list[Column]
+    used: list[Column]
 
 
 def secrets_of(models: Sequence[Declaration[Any]]) -> tuple[tuple[str, tuple[Any, ...]], ...]:

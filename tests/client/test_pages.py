@@ -1,8 +1,10 @@
 """Pages of a cursor: their cost, their tokens, and what they refuse."""
 
 import re
+from base64 import urlsafe_b64decode
 from dataclasses import dataclass
 from decimal import Decimal
+from functools import partial
 from typing import Any
 
 import pytest
@@ -154,7 +156,7 @@ def test_token_serves_another_client_whose_filter_has_another_order() -> None:
 def test_crafted_token_only_chooses_a_place_among_the_matches(indexes: list[zkv.Index]) -> None:
     invoices, sort = invoices_of(Shop(), 8, *indexes).raw, {"tenant": 1, "state": 1}
     cursor = invoices.find(MINE, sort=sort)
-    crafted = PageTokens(Namespace("shop", "invoices"), Query(MINE, sort))._text
+    crafted = partial(PageTokens(Namespace("shop", "invoices"), Query(MINE, sort), {})._text, uuid=b"")
     matches = cursor.page(9).items
     for value in (0, 2, {"$ne": None}, {"$where": "1"}, Regex("("), Code("1"), "$state", [], MinKey(), MaxKey()):
         for values in ([value, value, value], [1, value, 0], [1, "open", value]):
@@ -184,3 +186,19 @@ def test_page_is_refused_where_it_cannot_be_exact() -> None:
     for size in (0, -1, "5", True):
         with pytest.raises(zkv.DocumentError, match="size of a page"):
             things.find().page(size)
+
+
+@pytest.mark.parametrize("projection", [{"email": 0}, {"name": 1}, {"email": {"$substrCP": ["$email", 0, 1]}}])
+def test_token_shows_no_value_that_the_projection_hides(projection: Any) -> None:
+    shop = Shop()
+    people = database(shop).people
+    people.insert_many({"_id": id, "name": "n", "email": f"secret{id}"} for id in range(3))
+    token = people.find({}, projection).sort("email").page(2).next
+    assert b"secret" not in urlsafe_b64decode(f"{token}==")
+    assert [
+        one["_id"] for one in database(shop).people.find({}, projection).sort("email").page(2, after=token).items
+    ] == [2]
+    forged = people.find({}, {"email": 1}).sort("email").page(2).next  # with it, a holder could search for a value
+    assert b"secret" in urlsafe_b64decode(f"{forged}==")
+    with pytest.raises(zkv.InvalidPageToken):
+        people.find({}, projection).sort("email").page(2, after=forged)

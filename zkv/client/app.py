@@ -226,6 +226,7 @@ class App:
         - `indexes`, with a model or `per_tenant`: names of fields, or `Index` objects. No write happens without them.
         - `times`: "exact" refuses a datetime of the model unless it is in UTC and has whole milliseconds. "utc"
           converts it. "naive" is for datetimes without a zone, and also drops their microseconds.
+          The types `NaiveDatetime` and `AwareDatetime` decide for their own field whether it has a zone.
         - `tag`: the stored field that tells several kinds of documents apart. A model in which it is a `Literal` finds
           and changes only the documents with that value.
         - `codec_options`, without a model: see `Client.documents`.

@@ -69,7 +69,7 @@ def model(kind: Any, info: Any = ..., **config: Any) -> Any:
         (model(TypeAliasType("Text", AS_TEXT)), {"value": None}, "None"),
         (model(RootModel[AS_TEXT]), {"value": [7]}, "[7]"),
         (model(Lenient), {"value": None}, Lenient.OTHER),
-        (model(list[str], Field(default_factory=lambda: [ROLE])), {}, ROLE),
+        (model(list[str], Field(default_factory=lambda: ["user"])), {}, "user"),
         (OldStyle, {"value": True}, "True"),
         (Initialized, {}, "7"),
     ],
@@ -100,7 +100,7 @@ def test_field_with_a_factory_is_backfilled_by_none(factory: Any, missing: Any, 
 
 
 def test_optional_field_with_a_steady_factory_is_not_none() -> None:
-    things = holding(model(str | None, Field(default_factory=lambda: ROLE)), {})
+    things = holding(model(str | None, Field(default_factory=lambda: "user")), {})
     assert things.delete_many({"value": {"$in": [None, "banned"]}}).deleted_count == 0
 
 
@@ -124,15 +124,6 @@ def test_query_reads_no_documents_whose_factory_cannot_match(factory: Any, path:
 def test_empty_default_is_not_none(factory: Any) -> None:
     things = holding(model(list[str] | None, Field(default_factory=factory)), {})
     assert (things.count_documents({"value": None}), things.count_documents({"value": []})) == (0, 1)
-
-
-@INDEXES
-def test_default_that_changes_between_queries_is_not_remembered(indexes: Any) -> None:
-    days = ["Monday"]
-    things = holding(model(str, Field(default_factory=lambda: days[-1])), {}, indexes=indexes)
-    assert things.count_documents({"value": days[0]}) == 1
-    days.append("Tuesday")
-    assert [things.count_documents({"value": day}) for day in days] == [0, 1]
 
 
 def test_factory_is_not_called_while_no_document_lacks_its_field() -> None:
@@ -160,7 +151,7 @@ def test_email_address_is_converted_in_filters_and_updates() -> None:
     assert things.find_one({"value": {"$gte": "Cy@"}}) == kind(value="Cy@example.org", others=["Bob@example.org"])
 
 
-def test_default_that_cannot_be_stored_counts_as_missing() -> None:
+def test_default_that_cannot_be_stored_is_not_compared() -> None:
     @dataclass
     class Visit:
         at: datetime = datetime.min
@@ -174,8 +165,11 @@ def test_default_that_cannot_be_stored_counts_as_missing() -> None:
 
     new_year = datetime(2026, 1, 1, tzinfo=UTC)
     users = holding(User, {"visits": [{}]}, {"seen": new_year}, indexes=["seen"])
-    assert [one.id for one in users.find({"seen": {"$gte": new_year}})] == [1]
-    assert [one.id for one in users.find({"visits.count": 1, "visits.at": None}, sort="seen")] == [0]
+    for path in ("seen", "visits.at"):
+        with pytest.raises(zkv.DocumentError, match="cannot compare or store"):
+            users.count_documents({path: {"$lt": new_year}})
+    assert [one.id for one in users.find({"visits.count": 1})] == [0]
+    assert [one.id for one in users.find({"seen": {"$exists": False}})] == [0]
 
 
 def test_update_removes_a_leftover_that_would_undo_it_and_says_nothing_new() -> None:

@@ -87,7 +87,7 @@ def test_an_older_process_leaves_the_result_of_a_migration(shop: Shop, index: st
 def test_only_a_new_unique_rule_waits_for_the_migration(shop: Shop) -> None:
     old, new = process(shop, "email"), process(shop, UNIQUE)
     old.insert_one(User("a"))
-    process(shop, Index("email", expireAfterSeconds=5)).insert_one(User("b"))
+    process(shop, Index("email", sparse=True)).insert_one(User("b"))
     for call in (new.ensure_indexes, partial(new.insert_one, User("a"))):
         with pytest.raises(zkv.DocumentError, match="zkv migrate"):
             call()

@@ -4,12 +4,13 @@ from dataclasses import dataclass, field
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum, IntFlag
+from ipaddress import IPv4Address
 from typing import Annotated, Any, Literal
 from uuid import UUID, uuid4
 
 import pytest
 from bson import Decimal128
-from pydantic import AfterValidator, BaseModel, Field, SecretStr
+from pydantic import AfterValidator, BaseModel, Field, SecretStr, create_model
 
 import zkv
 from tests.client.models.memory_database import database, holding
@@ -96,7 +97,7 @@ def test_text_gets_the_type_of_its_field_in_each_operator(tickets: Any) -> None:
     assert found(tickets, texts | {"at": "10:00"}) == [0, 1, 2]
 
 
-@pytest.mark.parametrize("value", ["one", None, True, date(2026, 5, 1)])
+@pytest.mark.parametrize("value", ["one", True, date(2026, 5, 1)])
 def test_other_value_is_refused_in_each_operator(tickets: Any, value: Any) -> None:
     for filter, _ in conditions(value):
         with pytest.raises(zkv.CodecError, match=r"\$exists.*raw.*migration"):
@@ -149,11 +150,11 @@ def test_conditions_of_updates_get_the_type_too(tickets: Any) -> None:
     tickets.update_one({"id": 2}, {"$set": {"sizes.$[a]": 5}}, array_filters=[{"a": {"$ne": "9"}}])
     assert [(one.sizes, len(one.lines)) for one in tickets.find().sort("id")] == [([0], 0), ([9], 1), ([5, 9], 1)]
     for value in ("one", None):
-        for update in ({"$pull": {"sizes": {"$ne": value}}}, {"$pullAll": {"sizes": [value]}}):
+        for update in ({"$pull": {"sizes": {"$lt": value}}}, {"$pullAll": {"sizes": [value]}}):
             with pytest.raises(zkv.CodecError):
                 tickets.update_many({}, update)
         with pytest.raises(zkv.CodecError):
-            tickets.update_many({}, {"$set": {"lines.$[a].count": 1}}, array_filters=[{"a.count": {"$ne": value}}])
+            tickets.update_many({}, {"$set": {"lines.$[a].count": 1}}, array_filters=[{"a.count": value}])
 
 
 def test_each_variant_of_a_union_gets_its_own_type() -> None:
@@ -199,3 +200,28 @@ def test_no_validator_or_constraint_runs() -> None:
 
     evens = holding(Even, {"number": 2})
     assert [evens.count_documents({"number": one}) for one in ("2", "3", "-1")] == [1, 0, 0]
+
+
+@pytest.mark.parametrize("condition", [None, {"$in": [None]}, {"$gte": None}])
+def test_asking_for_none_is_refused_for_a_required_field(tickets: Any, condition: Any) -> None:
+    with pytest.raises(zkv.CodecError, match=r"\$exists.*raw.*migration"):
+        tickets.delete_many({"number": condition})
+
+
+def test_excluding_none_holds_for_a_required_field(tickets: Any) -> None:
+    for condition in ({"$ne": None}, {"$nin": [None]}, {"$not": {"$eq": None}}):
+        assert found(tickets, {"number": condition}) == [0, 1, 2]
+    assert found(tickets, {"$expr": {"$ne": ["$number", None]}}) == [0, 1, 2]
+
+
+def test_range_of_addresses_is_refused() -> None:
+    hosts = holding(create_model("Host", address=IPv4Address), {"address": "10.0.0.10"})
+    with pytest.raises(zkv.CodecError, match="not its address"):
+        hosts.count_documents({"address": {"$gte": IPv4Address("10.0.0.9"), "$lte": "10.0.0.20"}})
+    assert hosts.count_documents({"address": {"$in": ["10.0.0.9", "10.0.0.10"]}}) == 1
+
+
+def test_sum_skips_no_invalid_document() -> None:
+    orders = holding(create_model("Order", name=str, total=Decimal), {"name": "a", "total": "19.90"}, {"total": "5"})
+    with pytest.raises(zkv.CodecError, match="is not a valid Order"):
+        orders.aggregate([{"$group": {"_id": None, "sum": {"$sum": "$total"}}}]).to_list()

@@ -1,7 +1,14 @@
 """A default that stands in for a stored value is the same at each read, and no backfill skips it silently."""
 
+import datetime as dates
+import random
+from collections import defaultdict
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
+from decimal import Decimal
+from enum import Enum
+from functools import partial
 from time import time
 from typing import Any
 from uuid import UUID, uuid4
@@ -20,6 +27,88 @@ from zkv.documents.migrations import Migration
 
 class Device(BaseModel):
     token: UUID = Field(default_factory=uuid4)
+
+
+class Plan(Enum):
+    FREE = "free"
+
+
+class Hours(BaseModel):
+    opens: dates.time = dates.time(9)
+    days: list[int] = Field(default_factory=lambda: [0] * 7)
+
+
+@dataclass
+class Stamped:
+    by: str = ""
+
+    def __post_init__(self) -> None:
+        self.by = self.by or user.get()
+
+
+def twenty() -> int:
+    size = 10
+    return size * 2
+
+
+user, REGION = ContextVar("user", default="eve"), "eu"
+
+
+@pytest.mark.parametrize(
+    ("kind", "factory"),
+    [
+        (int, lambda: 20),
+        (int, twenty),
+        (int, lambda: twenty() + 1),
+        (str, lambda: "eu-west-1"),
+        (Decimal, lambda: Decimal(0)),
+        (Decimal, partial(Decimal, "0.5")),
+        (list[str], list[str]),
+        (list[Plan], lambda: [Plan.FREE]),
+        (dict[str, int], lambda: {one: 0 for one in ("a", "b")}),  # noqa: C420
+        (dict[str, list[int]], lambda: dict(defaultdict(list))),
+        (datetime, lambda: dates.datetime(2026, 1, 1, tzinfo=dates.timezone.utc)),  # noqa: UP017
+        (datetime, lambda: datetime(2026, 1, 1, tzinfo=UTC)),
+        (date, lambda: date.min),
+        (Hours, Hours),
+        (Hours, lambda: Hours(opens=dates.time(8))),
+    ],
+)
+def test_factory_of_constants_stands_in(kind: Any, factory: Any) -> None:
+    things = holding(create_model("Thing", value=(kind, Field(default_factory=factory))), {}, indexes=["value"])
+    assert things.find_one().value == factory()
+    assert things.count_documents({"value": factory()}) == 1
+
+
+def test_factory_may_compute_from_other_fields() -> None:
+    slug = Field(default_factory=lambda fields: fields["title"].lower())
+    assert holding(create_model("Post", title=str, slug=(str, slug)), {"title": "Hi"}).find_one({"slug": "hi"})
+
+
+@pytest.mark.parametrize("indexes", [[], ["value"]])
+@pytest.mark.parametrize(
+    ("kind", "factory", "value"),
+    [
+        (str, user.get, "eve"),
+        (str, lambda: user.get(), "eve"),
+        (str, lambda _: user.get(), "eve"),
+        (str, lambda: random.choice(["eve"]), "eve"),
+        (str, lambda: REGION, "eu"),
+        (list[str], lambda: list(user.get() for _ in "a"), "eve"),  # noqa: C400
+        (Stamped, Stamped, Stamped("eve")),
+    ],
+)
+def test_value_that_can_depend_on_the_reader_selects_nothing(kind: Any, factory: Any, value: Any, indexes: Any) -> None:
+    things = holding(create_model("Thing", value=(kind, Field(default_factory=factory))), {}, indexes=indexes)
+    for filter in ({"value": value}, {"value": {"$ne": value}}):
+        with pytest.raises(zkv.DocumentError, match=r"can vary.*zkv migrate"):
+            things.delete_many(filter)
+    for read in (things.find_one, lambda: things.aggregate([{"$group": {"_id": "$value"}}]).to_list()):
+        with pytest.raises(zkv.CodecError, match="another value at each read"):
+            read()
+    assert things.count_documents({"value": {"$exists": False}}) == 1
+    migrate(things)
+    assert things.count_documents({"value": value}) == 1
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,6 @@
 """Derives from a model in which other forms a document can hold the value at a path, and still be read."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from decimal import Decimal
 from enum import Enum
@@ -12,6 +12,7 @@ from bson import Binary, Decimal128, Int64, ObjectId
 
 from zkv.client.models.building import build
 from zkv.client.models.dict_keys import changed_keys
+from zkv.client.models.factories import is_doubtful, varies
 from zkv.client.models.form_checks import stored_types
 from zkv.client.models.kinds import conditions, reads_any_value
 from zkv.client.models.libraries import SAMPLES, schema_of
@@ -97,23 +98,19 @@ def selector(mapping: ModelMapping[Any], path: str, place: int) -> bytes:
     return encode({"$and": [deviates, *conditions(mapping.model, mapping.fields, "")]})
 
 
-def values_of_factories(
-    mapping: ModelMapping[Any], path: str, is_steady: Callable[[Field], bool | None]
-) -> list[Any] | None:
-    """Implement `Form.values_of_factories`. `is_steady` tells whether two calls of a factory agree, or None."""
+def values_of_factories(mapping: ModelMapping[Any], path: str) -> list[Any] | None:
+    """Implement `Form.values_of_factories`."""
     steps = _follow(mapping, path)[1]
     found: list[Any] = []
     values: list[Any] | None
     for step in steps:
         if not step.field.has_factory:
             values = [] if _default_values(step, steps, Values(mapping.times)) is not None else None
-        elif (steady := is_steady(step.field)) is None:
-            values = None
-        elif steady:
+        elif not varies(step.field):
             constant = step._replace(field=step.field._replace(is_constant=True))
             values = _default_values(constant, steps, Values(mapping.times))
         else:  # a top-level field then counts as missing
-            values = [] if step is steps[0] and not has_hooks(step.kind) else None
+            values = [] if step is steps[0] and not (has_hooks(step.kind) or is_doubtful(step.field)) else None
         if values is None:
             return None
         found += values
@@ -229,7 +226,7 @@ def _default_values(step: _Step, steps: Sequence[_Step], values: Values) -> list
         return None
     try:
         default = values.store(field.default(), field.shape, field.name)
-    except ValueError, LookupError:  # a factory can also lack its context variable
+    except ValueError:
         return None
     return [one for one in index_values({"value": default}, ".".join(["value", *step.rest])) if one is not None]
 

@@ -8,7 +8,9 @@ from collections.abc import Mapping, Sequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Any, Final, NamedTuple
+from typing import Annotated, Any, Final, NamedTuple
+
+import msgspec
 
 from zkv.client.models.computed_shapes import (
     DECIMAL,
@@ -25,7 +27,7 @@ from zkv.client.models.computed_shapes import (
     step,
 )
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.queries import USE_RAW, Translation, is_constant, is_path, items_of, undotted
+from zkv.client.models.queries import NOW, USE_RAW, Translation, is_constant, is_path, items_of, undotted
 from zkv.client.models.shapes import ANY, Refused, Shape, is_array
 from zkv.documents.store.layout.bson_codec import Document
 
@@ -51,9 +53,12 @@ _OF_ITEMS: Final = ("$slice", "$reverseArray")
 _SOME_ITEMS: Final = ("$firstN", "$lastN", "$minN", "$maxN")
 _RANKING: Final = ("$top", "$bottom", "$topN", "$bottomN")
 _IGNORING_NAMES: Final = ("$size", "$isArray", "$type", "$and", "$or", "$not", "$toBool", "$bsonSize")
+_MAKING_TIMES: Final = ("$dateTrunc", "$dateAdd", "$dateSubtract", "$toDate", "$dateFromString", "$dateFromParts")
 _RENAMED_DEPTH_MAX: Final = 16  # a model can contain itself
 _TIMEDELTA: Final = Shape(timedelta)
-_KNOWN_VARIABLES: Final = {"REMOVE": NOTHING, "NOW": Shape(datetime)}
+_TIME: Final = Shape(datetime)
+_TIMES: Final = {frozenset([True]): Shape(Annotated[datetime, msgspec.Meta(tz=False)]), frozenset([False]): NOW}
+_KNOWN_VARIABLES: Final = {"REMOVE": NOTHING, "NOW": NOW}
 
 
 class Term(NamedTuple):
@@ -93,7 +98,7 @@ class Expressions(Translation):
         if not isinstance(given, Mapping):
             return self._constant(given)
         if is_operation(given):
-            return self._operation(*only_entry(given))
+            return self._in_one_zone(self._operation, *only_entry(given))
         fields = {_key(name): self.term(one) for name, one in given.items()}
         return Term(_specs(fields), new_object({name: one.shape for name, one in fields.items()}))
 
@@ -132,6 +137,7 @@ class Expressions(Translation):
 
     def _constant(self, value: Any) -> Term:
         stored, shape = self.literal(value)
+        self._note(shape)
         return Term(_quoted(stored), shape)
 
     def _expression(self, expression: Any) -> Any:
@@ -147,7 +153,9 @@ class Expressions(Translation):
         return super()._readings(value, shape, place, operator)
 
     def _within(self, variables: Mapping[str, Shape]) -> "Expressions":
-        return Expressions(self._mapping, {**self._variables, **variables})
+        inner = Expressions(self._mapping, {**self._variables, **variables})
+        inner._are_naive = self._are_naive
+        return inner
 
     def _field(self, given: str) -> Term:
         if given.startswith("$$"):
@@ -160,11 +168,14 @@ class Expressions(Translation):
                 raise self.unknown(given)
             stored.append(undotted(found[0]))
             shape = found[1]
+        self._note(shape)
         return Term("$" + ".".join(stored), shape)
 
     def _operation(self, name: str, argument: Any) -> Term:
+        start = len(self._are_naive)
         if name in ("$literal", "$const"):
             spec, shape = self.literal(argument)
+            self._note(shape)
         elif name in ("$let", "$map", "$filter", "$reduce"):
             spec, shape = self._with_variables(name, dict(items_of(argument)))
         elif name in ("$cond", "$switch"):
@@ -179,6 +190,8 @@ class Expressions(Translation):
             is_list = isinstance(argument, list | tuple)
             operands, shape = self._operands(name, argument if is_list else [argument])
             spec = [one.spec for one in operands] if is_list else operands[0].spec
+        if name in _MAKING_TIMES or shape is _TIME:  # it is naive if the times that it comes from are
+            shape = _TIMES.get(frozenset(self._are_naive[start:]), _TIME)
         return Term({name: spec}, shape)
 
     def _argument(self, given: Any) -> Any:
@@ -305,6 +318,14 @@ def _number_shape(name: str, operands: list[Shape]) -> Shape:
     kinds = {one.only for one in operands}
     if name in _ADDING:
         _require_one_unit(operands)
+    are_times = [one.only in (date, datetime) for one in operands]
+    if (name == "$add" and any(are_times)) or (
+        name == "$subtract"
+        and are_times[:1] == [True]
+        and kinds <= {date, datetime, int, float}
+        and not any(are_times[1:])
+    ):
+        return _TIME
     is_ratio = name == "$divide" and [one.only for one in operands[1:]] == [timedelta]
     if timedelta in kinds and name != "$toDecimal" and not is_ratio:  # as in Python
         return _TIMEDELTA

@@ -1,34 +1,97 @@
-"""Decides whether the result of a default factory may stand in for a stored value."""
+"""Decides by its code whether a default factory may stand in for a stored value. Calls cannot show that.
 
-from collections.abc import Callable
-from datetime import date, time
-from typing import Any
+Code gets a value from outside only through a name. So a function qualifies if each of its names stands for a pure
+constructor, for another function or a model that qualifies, or for a constant of such a class. A variable does not.
+"""
 
-from zkv.client.models.shapes import fields_in
+import builtins
+import dis
+import re
+from collections import ChainMap, Counter, OrderedDict, defaultdict, deque
+from collections.abc import Iterator
+from datetime import UTC, date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from enum import EnumType
+from functools import lru_cache, partial
+from types import CodeType, FunctionType, ModuleType
+from typing import Any, Final
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+from zkv.client.models.building import STORED_AS_TEXT
+from zkv.client.models.shapes import Field, class_of, fields_in, has_fields, has_hooks, is_pydantic, is_url
 from zkv.core.client.codecs.object_state import parts_of
 
-
-def is_steady(factory: Callable[[], Any]) -> bool:
-    """Whether two calls agree on a result that is no time. Two calls show nothing about a clock that ticks slowly."""
-    first = factory()
-    return not (_may_be_time(first) or has_unsteady_default(first)) and bool(first == factory())
-
-
-def has_unsteady_default(value: Any) -> bool:
-    """Whether a pydantic model within this value has taken a field from a factory that is not steady."""
-    if (given := getattr(value, "model_fields_set", None)) is not None:
-        factories = [one.default for one in fields_in(type(value)) if one.has_factory and one.name not in given]
-        if not all(is_steady(one) for one in factories if one):
-            return True
-    return any(has_unsteady_default(part) for _, part in parts_of(value))
+_SCALARS: Final = (bool, int, float, str, bytes, type(None))
+_PURE: Final = (
+    *(*_SCALARS, list, tuple, dict, set, frozenset, deque, Counter, OrderedDict, defaultdict),
+    *(Decimal, UUID, date, datetime, time, timedelta, timezone, ZoneInfo, UTC),
+    *(abs, len, max, min, range, round, sorted, sum),
+)
+_GENERATES: Final = re.compile(r"uuid[1467]|ObjectId|token_(hex|urlsafe|bytes)|(utc)?now|today|time(_ns)?")
+_METHODS: Final = frozenset(("get", *(name for name in dir(str) if not name.startswith(("_", "format")))))
 
 
-def _may_be_time(value: Any) -> bool:
-    """A plain default can hold a constant number or text, so a factory of one has probably computed it."""
-    if type(value) is str:
-        return any(map(str.isdigit, value))
-    return bool(value) if type(value) in (int, float) else _has_time(value)
+def varies(field: Field) -> bool:
+    """Whether the default of a field comes from a factory that can give another value at each read."""
+    return field.factory is not None and not _is_steady(field.factory)
 
 
-def _has_time(value: Any) -> bool:
-    return isinstance(value, date | time) or any(_has_time(part) for _, part in parts_of(value))
+def is_doubtful(field: Field) -> bool:
+    """Whether a factory can vary, but names no source of ids or times. So its value may be meant for all documents."""
+    factory: Any = getattr(field.factory, "func", field.factory)
+    names = (getattr(factory, "__name__", ""), *getattr(getattr(factory, "__code__", None), "co_names", ()))
+    return varies(field) and not any(map(_GENERATES.fullmatch, names))
+
+
+def has_varying_default(value: Any) -> bool:
+    """Whether a pydantic model within this value has taken a field from such a factory."""
+    given = getattr(value, "model_fields_set", None)
+    if given is not None and any(varies(one) for one in fields_in(type(value)) if one.name not in given):
+        return True
+    return any(has_varying_default(part) for _, part in parts_of(value))
+
+
+@lru_cache(4_096)
+def _is_steady(factory: Any) -> bool:
+    return _qualifies(factory, ())
+
+
+def _qualifies(named: Any, outer: tuple[Any, ...]) -> bool:
+    if any(named is one for one in (*_PURE, *outer)):
+        return True
+    outer = (*outer, named)
+    if type(named) is partial:
+        given = (*named.args, *named.keywords.values())
+        return all(type(one) in _SCALARS or _qualifies(one, outer) for one in (named.func, *given))
+    if type(named) is FunctionType:
+        has_more = named.__defaults__ or named.__kwdefaults__ or CodeType in map(type, named.__code__.co_consts)
+        return not has_more and all(_qualifies(one, outer) for one in _named_by(named))
+    if not isinstance(kind := class_of(named), type):
+        return False
+    if has_fields(kind):
+        init = getattr(kind.__init__, "__code__", None)  # type: ignore[misc]  # a dataclass compiles its own
+        has_code = has_hooks(kind) or not (is_pydantic(kind) or init is None or init.co_filename.startswith("<"))
+        return not has_code and all(_qualifies(one.factory, outer) for one in fields_in(named) if one.factory)
+    is_text = issubclass(kind, STORED_AS_TEXT) or is_url(kind) or kind.__module__ == "pydantic.types"
+    return is_text or isinstance(kind, EnumType) or kind in _PURE
+
+
+def _named_by(function: FunctionType) -> Iterator[Any]:
+    """Yield what each dotted name in the code stands for: a class for its constant, and None for what is unknown."""
+    cells = dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=True))
+    names = ChainMap(function.__globals__, vars(builtins))
+    found: list[Any] = []
+    for step in dis.get_instructions(function):
+        if step.opname == "LOAD_ATTR" and found and isinstance(found[0], ModuleType | type):
+            inner = getattr(found[0], step.argval, None)
+            found = found if type(inner) is found[0] else [inner]
+        elif step.opname != "EXTENDED_ARG":
+            yield from found
+            found = []
+            if step.opname == "LOAD_GLOBAL":
+                found = [eval(step.argval, function.__globals__) if step.argval in names else None]  # it may be lazy
+            elif step.opname == "LOAD_DEREF":
+                found = [cells[step.argval].cell_contents]
+            elif step.opcode in dis.hasname and not (step.opname == "LOAD_ATTR" and step.argval in _METHODS):
+                yield None

@@ -7,7 +7,7 @@ import re
 from collections import deque
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from datetime import date, time, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, Flag
 from typing import Any, Final, Literal, get_args
@@ -35,6 +35,7 @@ UNCHECKED: Final = "to test what is stored, use `$exists`, the collection's `raw
 ARRAYS: Final = (list, tuple, set, frozenset, deque)
 _NUMBERS: Final = (int, float, Decimal, Decimal128)
 _SECRETS: Final[dict[str, type]] = {"SecretStr": str, "SecretBytes": bytes}
+_ADDRESSES: Final = tuple(one for one in STORED_AS_TEXT if one.__module__ == "ipaddress")
 _PATTERNS: Final = (re.Pattern, Regex)
 _COMPARABLE: Final[dict[type, tuple[type, ...]]] = {  # by the class of a field; a subclass stands before its base
     bool: (bool,),
@@ -85,6 +86,10 @@ def _typed(value: Any, shape: Shape, place: str, is_bound: bool) -> list[Any]:
     value = value.value if isinstance(value, Enum) else value
     kinds = [kind for kind, _ in shape.options if kind is not Literal and not issubclass(kind, Enum)]
     choices = [one.value if isinstance(one, Enum) else one for one in shape.choices]
+    if is_bound and any(issubclass(kind, _ADDRESSES) for kind in kinds):
+        raise Refused(
+            f"a range would compare the text of {place}, not its address", "use $in or $regex, or store an int"
+        )
     if is_bound or isinstance(value, _PATTERNS) or any(isinstance(one, Flag) for one in shape.choices):
         kinds, choices = kinds + list(map(type, choices)), []
     if any(_takes(kind, value) for kind in kinds) or any(one == value and _takes(type(one), value) for one in choices):
@@ -129,6 +134,8 @@ def _from_text(text: str, kind: Any, place: str, is_bound: bool) -> Any:
         return msgspec.convert(text, kind, strict=False)
     if issubclass(kind, (time, *STORED_AS_TEXT)):  # a bound such as "/home/" need not be a value of the class
         return text if is_bound else time.fromisoformat(text) if issubclass(kind, time) else kind(text)
+    if kind is datetime and is_bound and len(text) == len("2026-01-01"):  # as a `date`, it means that day's start
+        return date.fromisoformat(text)
     if issubclass(kind, int | float):
         return int(text) if issubclass(kind, int) else float(text)
     if (value := parsed(text, Shape(kind), place, respells=False)) is text:

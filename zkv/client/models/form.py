@@ -16,7 +16,7 @@ from bson import Binary, Decimal128, Int64, ObjectId
 
 from zkv.client.models.conversion import Conversion, ReadChanges
 from zkv.client.models.deviations import TextField, deviations, selector, text_field, values_of_factories
-from zkv.client.models.factories import is_steady
+from zkv.client.models.factories import is_doubtful, varies
 from zkv.client.models.form_checks import FieldChecks, stored_types
 from zkv.client.models.kinds import fixed_texts, has_other_literal
 from zkv.client.models.mapping import ModelMapping
@@ -27,6 +27,7 @@ from zkv.client.models.stored_tests import (
     OF_STORED,
     both_versions,
     has_any,
+    shown_paths,
     split,
     stored_paths,
     tested_for_none,
@@ -70,7 +71,9 @@ class ModelForm[M]:
     def __init__(self, mapping: ModelMapping[M], foreign_names: Callable[[], set[str]] = set) -> None:
         self.mapping, self.foreign_names = mapping, foreign_names
         self._original: ModelForm[M] | None = None
-        self._is_steady: dict[object, bool] = {}  # by default factory
+        self.values_of_factories: Callable[[str], Sequence[Any] | None] = lru_cache(_CACHED)(
+            partial(values_of_factories, mapping)
+        )
         self.deviations: Callable[[str], Sequence[Deviation]] = lru_cache(_CACHED)(partial(deviations, mapping))
         self.lens: Callable[[Paths, bool], ModelLens] = lru_cache(_CACHED)(partial(ModelLens, self))
         self.text_field: Callable[[str], TextField | None] = lru_cache(_CACHED)(partial(text_field, mapping))
@@ -93,24 +96,6 @@ class ModelForm[M]:
         """Log that a query has run without a guard index."""
         advice = "run `zkv migrate` to build it"
         _log.warning("a query of %s is slower, because it lacks a hidden index; %s", self.mapping.collection, advice)
-
-    def is_steady(self, field: Field) -> bool | None:
-        """Whether a field's default factory gives the same value at each read. Returns None if it fails.
-
-        A factory can count its calls. So it is first called when a query may have met a document that lacks the field.
-        """
-        assert field.default is not None
-        if field.default not in self._is_steady:
-            with suppress(CodecError), self.mapping.refusing("a default factory has failed"):
-                self._is_steady[field.default] = is_steady(field.default)
-        return self._is_steady.get(field.default)
-
-    def values_of_factories(self, path: str, *, asks: bool) -> Sequence[Any] | None:
-        """Return the index values that default factories now give a missing field, or None."""
-        if not asks and not self._is_steady:
-            return None
-        known = self.is_steady if asks else lambda field: self._is_steady.get(field.default)
-        return values_of_factories(self.mapping, path, known)
 
     def migrated(self, document: Document, kept: ReadChanges | None = None) -> Document:
         """Return a document in the model's form, with its `_id` and its undeclared fields. See `Conversion`.
@@ -187,13 +172,15 @@ class ModelForm[M]:
             return parse_text(self.mapping.model, field.shape.only, id)
         return id
 
-    def stored_fields(self, model: Any, fields: Sequence[Field], document: Document) -> Document:
-        """Return these fields of a document's model as BSON, apart from defaults that BSON lacks. Raises Refused."""
+    def stored_fields(
+        self, model: Any, fields: Sequence[Field], document: Document, compared: Container[str] = ()
+    ) -> Document:
+        """Return these fields of a document's model as BSON: see `ShownValues`. Raises Refused."""
         name, times = type(model).__name__, self.mapping.read_times
         try:
             stored = Values(times).store_fields(model, fields, name)
         except Refused:
-            stored = ShownValues(times).store_fields(model, fields, name)
+            stored = ShownValues(times, compared).store_fields(model, fields, name)
             if any(one.stored not in stored and one.stored in document for one in fields):
                 raise
         return decode(encode(stored))
@@ -203,7 +190,7 @@ class ModelForm[M]:
         values, found = Values(self.mapping.times), {}
         for field in fields:
             with suppress(Refused, CodecError):
-                if field.default is None or (field.has_factory and not self.is_steady(field)):
+                if field.default is None or varies(field):
                     continue
                 if (default := self.mapping.attempt("a default factory has failed", field.default)) is not None:
                     found[field.stored] = values.store(default, field.shape, field.name)
@@ -254,20 +241,23 @@ class ModelLens(FieldChecks):
         mapping, self._form = form.mapping, form
         parts = [[name] for name in form.names] if paths is None else [path.split(".") for path in paths]
         super().__init__(mapping.values(), mapping.model, mapping.fields, parts, null_may_lack=null_may_lack)
+        self._doubtful = [one for one, _ in self.checks if is_doubtful(one)]
+        self._steps = frozenset() if paths is None else _steps_of(paths)
         constants = [one for one, _ in self.checks if one.is_constant and not one.has_derived_default]
         self._constants = frozenset(() if has_hooks(mapping.model) else [one.stored for one in constants])
 
-    def shown(self, document: Any) -> Any:
-        """Return the document with the values that the model reads at the paths.
+    def shown(self, document: Any, *, is_read: bool = False, compared: Container[str] | None = None) -> Any:
+        """Return the document with the values that the model reads at the paths. See `Lens.shown`.
 
-        A field stays missing if its factory gives another value at each call.
+        A field stays missing if its factory can vary, or if BSON lacks its default and its name is not `compared`.
         """
         if not (failing := self.failing(document)):
             return document
         meter = CURRENT.get()
         meter.has_asked_model = True
         fields = [one for one in failing if not self._varies(one, document)]
-        read = self._read(document, fields) if fields else None
+        model = self._form.mapping.read(document, is_wary=fields != failing) if is_read else None
+        read = self._read(document, fields, self._steps if compared is None else compared, model) if fields else None
         if read is None or any(one.stored in document or one.stored not in self._constants for one in failing):
             meter.has_model_values = True
         return document | read if read else document
@@ -284,6 +274,11 @@ class ModelLens(FieldChecks):
             for one in found
             if not (one.shape.allows_none or (shown.get(one.stored) == [] and one.shape.items.allows_none))
         )
+
+    def doubts(self, document: Document, apart_from: Container[str]) -> Document:
+        """Return what doubtful factories now give the missing fields at the paths."""
+        fields = [one for one in self._doubtful if one.stored not in apart_from and self._varies(one, document)]
+        return (fields and self._read(document, fields)) or {}
 
     def shown_to_write(self, document: Document) -> Document:
         """Return what an update works on. It has no undeclared fields, and can repair an invalid document."""
@@ -303,10 +298,10 @@ class ModelLens(FieldChecks):
 
     def _varies(self, field: Field, document: Document) -> bool:
         """Whether a factory supplies the field, and gives another value at each read."""
-        return self._is_from_factory(field, document) and not self._form.is_steady(field)
+        return varies(field) and self._is_from_factory(field, document)
 
     def _is_from_factory(self, field: Field, document: Document) -> bool:
-        if not field.has_factory or field.stored in document:
+        if not (field.has_factory or varies(field)) or field.stored in document:
             return False
         if self._form.reads_undeclared:
             with suppress(CodecError):
@@ -315,13 +310,15 @@ class ModelLens(FieldChecks):
                 )
         return True
 
-    def _read(self, document: Document, fields: Sequence[Field]) -> Document | None:
+    def _read(
+        self, document: Document, fields: Sequence[Field], compared: Container[str] = (), model: Any = None
+    ) -> Document | None:
         try:
-            model = self._form.mapping.read(document, is_wary=False)
+            model = self._form.mapping.read(document, is_wary=False) if model is None else model
         except CodecError:
             return None
         try:
-            return self._form.stored_fields(model, fields, document)
+            return self._form.stored_fields(model, fields, document, compared)
         except Refused as error:
             what = f"a document has a value that {type(model).__name__} reads, but cannot compare or store: {error}"
             raise DocumentError(
@@ -342,6 +339,10 @@ class _FormFilter:
     @cached_property
     def _tests_stored(self) -> bool:
         return has_any(self._spec, OF_STORED)
+
+    @cached_property
+    def _compared(self) -> Container[str] | None:
+        return _steps_of(shown_paths(self._spec)) if self._tests_stored else None
 
     @cached_property
     def _variants(self) -> dict[frozenset[str], Filter]:
@@ -367,13 +368,23 @@ class _FormFilter:
         attached if an operator tests stored values.
         """
         lens, names = self._lens, frozenset[str]()
-        shown = lens.shown(document)
+        shown = lens.shown(document, compared=self._compared)
         if self._tested_for_none:
             names = lens.open_to_backfill(document, shown, self._tested_for_none)
         if names not in self._variants:
             spec = without_tests_for_none(self._spec, names)
             self._variants[names] = self._compile(split(spec) if self._tests_stored else spec)
-        return self._variants[names], lens.both_versions(document, shown) if self._tests_stored else shown
+        filter, seen = self._variants[names], self._seen(document, shown)
+        doubts = lens.doubts(document, names)
+        if doubts and filter.matches(seen) != filter.matches(self._seen(document, shown | doubts)):
+            what = f"the filter depends on `{min(doubts)}`, which a document lacks, and whose default factory can vary"
+            raise DocumentError(
+                f"{what}; run `zkv migrate` to store a value, or give it a plain default", Code.IllegalOperation
+            )
+        return filter, seen
+
+    def _seen(self, document: Document, shown: Document) -> Document:
+        return self._lens.both_versions(document, shown) if self._tests_stored else shown
 
     def for_page(self, documents: Sequence[Mapping[str, Any]]) -> Callable[[Mapping[str, Any]], bool] | None:
         return self._usual.matches if self._lens.passes(documents) else None
@@ -431,6 +442,10 @@ class _FormUpdate(NamedTuple):
             if _has_path(shown, source.split(".")):
                 found += [("$unset", source), ("$rename", target)]
         return [(name, path.split(".")) for name, path in found]
+
+
+def _steps_of(paths: Iterable[str]) -> frozenset[str]:
+    return frozenset(name for path in paths for name in path.split("."))
 
 
 def _has_path(value: Any, path: Sequence[str]) -> bool:

@@ -111,6 +111,8 @@ class DeclaredIndexes:
         translation, options = Translation(mapping), dict(index.options)
         if "partialFilterExpression" in options:
             options["partialFilterExpression"] = translation.filter(options["partialFilterExpression"])
+        for path in sort_fields(index.keys) if options.get("expireAfterSeconds") is not None else ():
+            mapping.values().require_zone(translation.path(path)[1], f"a TTL index on `{path}`")
         if "expireAfterSeconds" in options and mapping.kinds:
             _require_own_kind(mapping, options.get("partialFilterExpression", {}).get(mapping.tag))
         for name in ("weights", "wildcardProjection"):

@@ -19,7 +19,7 @@ from bson import Binary, Decimal128, Int64
 from bson.binary import UUID_SUBTYPE
 
 from zkv.client.models.building import build
-from zkv.client.models.factories import is_steady
+from zkv.client.models.factories import varies
 from zkv.client.models.shapes import ANY, Refused, Shape, class_of, converts_objects, fields_in, is_pydantic
 from zkv.core.client.codecs.extra_items import extra_type
 from zkv.documents.values.decimals import as_decimal
@@ -33,7 +33,7 @@ _MIDNIGHT: Final = time()
 class Unsteady(Exception):
     """An object lacks the named field, whose default factory may give another value at each read.
 
-    The second argument says whether a validator or the other fields can supply the value. Only reads can then tell.
+    The second argument says whether a validator or an alias can supply the value. A read then tells.
     """
 
 
@@ -87,7 +87,7 @@ class Loader:
                 return lambda stored: [self.load(one, shape.item(at)) for at, one in enumerate(stored)]
             return _ByClass(self, shape.items).load_items
         if issubclass(kind, datetime):
-            as_time = None if self._is_naive else _in_utc
+            as_time = None if shape.is_naive(self._is_naive) else _in_utc
             return partial(_as_date, as_time) if shape.allows(date) and not shape.allows(datetime) else as_time
         if issubclass(kind, Decimal128):
             return None if shape.allows(Decimal128) else as_decimal
@@ -135,8 +135,8 @@ class ObjectLoader:
 
     def __init__(self, loader: Loader, kind: Any, id_name: str | None = None) -> None:
         self._name, self._id_name, loader = kind.__name__, id_name, loader.within(kind)
-        self._factories = [one for one in fields_in(kind) if loader.is_wary and not one.is_constant]
-        self._has_validator = converts_objects(kind)
+        self._factories = [one for one in fields_in(kind) if loader.is_wary and varies(one)]
+        self._has_validator, self._tells_given = converts_objects(kind), hasattr(kind, "model_fields_set")
         self._fields = {one.stored: one for one in fields_in(kind)}
         self._converters = {name: _ByClass(loader, one.shape) for name, one in self._fields.items()}
         self._of_inputs = dict(self._converters)
@@ -173,8 +173,9 @@ class ObjectLoader:
         if self._id_name is not None and "_id" in own:
             own = {name: None if name == self._id_name else name for name in stored} | {"_id": self._id_name or None}
         for one in self._factories:
-            if one.stored not in own.values() and not one.is_required and not (one.default and is_steady(one.default)):
-                raise Unsteady(f"{self._name}.{one.name}", one.default is None or self._has_validator)
+            if one.stored not in own.values():
+                may_be_supplied = self._tells_given and (one.has_derived_default or self._has_validator)
+                raise Unsteady(f"{self._name}.{one.name}", may_be_supplied)
         arguments = {self._fields[one].argument for one in own.values() if one in self._fields}
         plan: _Plan = []
         for name in stored:

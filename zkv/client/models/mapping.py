@@ -10,7 +10,7 @@ from uuid import UUID, uuid4
 from bson import Binary, ObjectId, Regex
 
 from zkv.client.models.building import builder, by_either_library, require_loadable
-from zkv.client.models.factories import has_unsteady_default
+from zkv.client.models.factories import has_varying_default
 from zkv.client.models.loading import Unsteady
 from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_root_model
 from zkv.client.models.undeclared import declared_fields
@@ -270,7 +270,7 @@ class ModelMapping[M]:
         except Unsteady as error:
             field, may_be_supplied = error.args
             first = self.load(document)
-            if may_be_supplied and not has_unsteady_default(first) and not changed_part(first, self.load(document)):
+            if may_be_supplied and not has_varying_default(first) and not changed_part(first, self.load(document)):
                 return first
             advice = "run `zkv migrate` to store one; while an old release inserts documents, give it a plain default"
             raise Refused(f"it lacks {field}, whose factory can give another value at each read", advice) from None

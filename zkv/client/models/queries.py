@@ -1,21 +1,24 @@
 """Translates filters, updates and sort orders from the names and values of a model to those of its documents."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
+import msgspec
 from bson import Regex
 
 from zkv.client.models.filter_values import ARRAYS, UNCHECKED, can_be_array, can_be_none, readings
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import ANY, Refused, Shape, fields_in, is_model
 from zkv.client.models.stored_tests import LOGICAL
-from zkv.client.models.values import StoredSet, Values, WrittenValues
+from zkv.client.models.values import WITH_ZONE, StoredSet, Values, WrittenValues
 from zkv.documents.methods import IndexKeys, Spec, sort_fields
 from zkv.documents.store.layout.bson_codec import Document
 
 _MIRRORED: Final = {"$lt": "$gt", "$lte": "$gte", "$gt": "$lt", "$gte": "$lte"}
 _RANGES: Final = tuple(_MIRRORED)
+_BETWEEN_TIMES: Final = ("$eq", "$ne", "$cmp", "$in", *_RANGES, "$subtract", "$dateDiff", "$min", "$max", "$ifNull")
+NOW: Final = Shape(Annotated[datetime, msgspec.Meta(tz=True)])
 _PATHS_MAX: Final = 256  # that are cached; the keys of a dict can make any number
 USE_RAW: Final = "use the collection's `raw`, which has the stored names and values"
 
@@ -31,6 +34,7 @@ class Translation:
         self._values = Values(mapping.times, respells=True)
         self._written = WrittenValues(mapping.times, respells=True)
         self._identifiers: dict[str, Shape] = {}  # the items that `$[name]` stands for in the update
+        self._are_naive: list[bool] = []  # for each time that an expression has named
 
     def path(self, path: str, inside: Shape | None = None) -> tuple[str, Shape]:
         """Return the stored path and the shape of its values."""
@@ -211,6 +215,8 @@ class Translation:
         return stored
 
     def _change(self, operator: str, value: Any, shape: Shape, place: str) -> Any:
+        if operator == "$currentDate" and value != {"$type": "timestamp"}:
+            self._values.require_zone(shape, f"$currentDate of `{place}`")
         if operator in ("$unset", "$pop", "$currentDate", "$bit"):
             return value
         if operator == "$rename":
@@ -234,14 +240,30 @@ class Translation:
         if type(expression) is str and expression.startswith("$$"):
             if "." in expression:
                 raise Refused(f"the fields of the variable in `{expression}` are unknown", USE_RAW)
+            self._note(NOW if expression == "$$NOW" else ANY)
             return expression
         if type(expression) is str and expression.startswith("$"):
-            return "$" + self.path(expression[1:])[0]
+            stored, shape = self.path(expression[1:])
+            self._note(shape)
+            return "$" + stored
         if isinstance(expression, list | tuple):
             return [self._expression(one) for one in expression]
         if isinstance(expression, Mapping) and "$literal" not in expression:
-            return {name: self._operands_of(name, one) for name, one in expression.items()}
+            return {name: self._in_one_zone(self._operands_of, name, one) for name, one in expression.items()}
+        self._note(Shape(type(expression)))
         return self._values.store(expression, ANY, "$expr")
+
+    def _note(self, shape: Shape) -> None:
+        by_default = self._values.times == "naive"
+        self._are_naive += [one.is_naive(by_default) for one in (shape, shape.items) if one.allows(datetime)]
+
+    def _in_one_zone[T](self, translate: Callable[[str, Any], T], operator: str, operands: Any) -> T:
+        """Translate an operation, unless it would compare what comes from a naive time and from one with a zone."""
+        start = len(self._are_naive)
+        result = translate(operator, operands)
+        if operator in _BETWEEN_TIMES and len(set(self._are_naive[start:])) > 1:
+            raise Refused(f"{operator} would take a naive time for UTC", f"pass the local time as a value; {WITH_ZONE}")
+        return result
 
     def _operands_of(self, operator: str, given: Any) -> Any:
         """Translate the operands of an expression. A constant that is compared with a field gets its type."""
@@ -296,11 +318,11 @@ def _has_operators(condition: object) -> bool:
 
 
 def _names_none(condition: Any) -> bool:
-    """Whether a condition compares its field with None."""
+    """Whether a condition asks for None. One that only excludes None holds for each model."""
     if not isinstance(condition, Mapping):
         return condition is None
-    lists = [one for name, one in condition.items() if name in ("$in", "$nin", "$all") and isinstance(one, ARRAYS)]
-    values = [one for name, one in condition.items() if name in ("$eq", "$ne", "$not", *_RANGES)]
+    lists = [one for name, one in condition.items() if name in ("$in", "$all") and isinstance(one, ARRAYS)]
+    values = [one for name, one in condition.items() if name in ("$eq", *_RANGES)]
     return any(map(_names_none, values)) or any(item is None for one in lists for item in one)
 
 

@@ -19,7 +19,11 @@ from zkv.core.client.codecs.validation import ALIAS_TARGETS
 # These classes of pydantic only stand in annotations. Their values are ordinary dates and datetimes.
 _MARKERS: Final = {
     **dict.fromkeys(("PastDate", "FutureDate"), date),
-    **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime),
+    **dict.fromkeys(("PastDatetime", "FutureDatetime"), datetime),
+    **{
+        name: Annotated[datetime, msgspec.Meta(tz=name == "AwareDatetime")]
+        for name in ("AwareDatetime", "NaiveDatetime")
+    },
 }
 _EMPTY: Final = (list, dict, set)  # as default factories, they run no code of the user
 
@@ -36,6 +40,7 @@ class Field(NamedTuple):
     """A field with its names in Python, in the document, and in the input of the library that builds the model.
 
     - `is_constant`: the default is a value, or the class of an empty container.
+    - `factory`: the function that makes the default. pydantic can give it the other fields.
     - `other_names`: the library also accepts the field under these. A read refuses a document that has one.
     - `converts`: a validator gets the stored value, so a read may accept any type.
     - `has_derived_default`: a validator or other fields decide what a read makes of the missing field.
@@ -47,6 +52,7 @@ class Field(NamedTuple):
     shape: "Shape"
     default: Callable[[], Any] | None = None
     is_constant: bool = False
+    factory: Callable[..., Any] | None = None
     other_names: tuple[str, ...] = ()
     converts: bool = False
     has_derived_default: bool = False
@@ -144,6 +150,15 @@ class Shape:
     def allows(self, kind: type) -> bool:
         """Whether exactly this class is an alternative."""
         return kind in self._kinds
+
+    def is_naive(self, by_default: bool) -> bool:
+        """Whether its datetimes lack a zone. A type such as `NaiveDatetime` decides that, and else the collection."""
+        return by_default if self._has_zone is None else not self._has_zone
+
+    @cached_property
+    def _has_zone(self) -> bool | None:
+        found = {next(iter(arguments), None) for kind, arguments in self.options if kind is datetime}
+        return found.pop() if len(found) == 1 else None
 
     def item(self, index: int) -> "Shape":
         """Return the shape at one position of an array. Those of a tuple can differ."""
@@ -297,7 +312,9 @@ def _pydantic_field(kind: Any, name: str, info: Any) -> Field:
     shape = Shape(*get_args(info.annotation)) if is_ordered else Shape(info.annotation)  # see `text_forms`
     stored = info.serialization_alias or name
     sought = [path[0] for path in schema_of(kind).lookups(name) if not path[1:]] or [name]
-    field = Field(name, stored, stored if stored in sought else sought[0], shape, default, is_constant)
+    field = Field(
+        name, stored, stored if stored in sought else sought[0], shape, default, is_constant, info.default_factory
+    )
     taken = {"_id", *(one.serialization_alias or own for own, one in kind.__pydantic_fields__.items())}
     taken |= kind.__pydantic_fields__.keys() - {name}
     aliases = getattr(info.validation_alias, "choices", [info.validation_alias])
@@ -319,13 +336,12 @@ def _beside(field: Field, fields: list[Field], lookups: list[list[Any]]) -> Fiel
     return field._replace(has_derived_default=True) if any(one[1:] or one[0] in taken for one in lookups) else field
 
 
-def _default(field: Any, missing: object) -> tuple[Any, bool]:
-    """Return the function that gives a field's default, if it has one, and its `Field.is_constant`."""
+def _default(field: Any, missing: object) -> tuple[Any, bool, Any]:
+    """Return the `default`, `is_constant` and `factory` of a `Field`."""
     if field.default_factory is not missing:
-        return field.default_factory, field.default_factory in _EMPTY
-    return (
-        (None, False) if field.default is missing or field.default is msgspec.UNSET else (lambda: field.default, True)
-    )
+        return field.default_factory, field.default_factory in _EMPTY, field.default_factory
+    has_default = field.default is not missing and field.default is not msgspec.UNSET
+    return (lambda: field.default) if has_default else None, has_default, None
 
 
 def _distinct(annotations: list[Any]) -> Shape:
@@ -346,6 +362,8 @@ def _options(annotation: Any) -> Iterator[tuple[Any, tuple[Any, ...]]]:
     if kind in (Union, UnionType):
         for one in arguments:
             yield from _options(one)
+    elif kind is Annotated and arguments[0] is datetime:  # its argument says whether it has a zone
+        yield datetime, tuple(one.tz for one in arguments[1:] if isinstance(one, msgspec.Meta))
     elif kind is Annotated or (kind is Final and arguments):
         yield from _options(arguments[0])
     elif target := alias_target(annotation):
@@ -359,8 +377,8 @@ def _options(annotation: Any) -> Iterator[tuple[Any, tuple[Any, ...]]]:
         yield kind, tuple(_bound(one, next(_bindings(kind, arguments))[1]) for one in get_type_hints(kind).values())
     elif getattr(kind, "__module__", "") == "pydantic.types" and kind.__name__ == "Secret" and arguments:
         yield from _options(arguments[0])
-    elif getattr(kind, "__module__", "") == "pydantic.types":
-        yield _MARKERS.get(kind.__name__, kind), arguments
+    elif getattr(kind, "__module__", "") == "pydantic.types" and kind.__name__ in _MARKERS:
+        yield from _options(_MARKERS[kind.__name__])
     elif kind is None:
         yield NoneType, ()
     elif kind is not msgspec.UnsetType:

@@ -7,6 +7,7 @@ from zkv.client.models.alignment import aligned
 from zkv.client.models.shapes import Shape, fields_in
 from zkv.client.models.values import Values
 from zkv.documents.query.conditions import is_operators
+from zkv.documents.query.used_paths import filter_paths
 from zkv.documents.store.layout.bson_codec import Document
 
 LOGICAL: Final = frozenset(("$and", "$or", "$nor"))
@@ -57,6 +58,11 @@ def split(spec: Mapping[str, Any], *, is_of_item: bool = False) -> Document:
             parts += [_moved(path, name, one, is_of_item) for name, one in condition.items() if name not in others]
             parts += [{shown_path: others}] if others else []
     return {"$and": parts} if parts else {}
+
+
+def shown_paths(spec: Mapping[str, Any]) -> list[str]:
+    """List the paths at which a filter tests what the model reads."""
+    return [path for path in filter_paths(split(spec)) or () if not path.startswith(_STORED)]
 
 
 def _moved(path: str, operator: str, operand: Any, is_of_item: bool) -> Document:

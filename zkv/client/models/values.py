@@ -5,7 +5,7 @@ A value is stored by its own class, so it has the same form in a document, a fil
 
 import re
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal, DecimalException, InvalidOperation
@@ -40,6 +40,7 @@ from zkv.documents.values.decimals import as_decimal128
 from zkv.documents.values.order import sort_key
 
 Times: TypeAlias = Literal["exact", "utc", "naive"]
+WITH_ZONE: Final = 'for times with a zone, use the type `AwareDatetime`, or `datetime` with times="utc"'
 _AS_GIVEN: Final = frozenset((NoneType, str, bool, float, bytes))
 _FROM_TEXT: Final[dict[type, Any]] = {
     UUID: UUID,
@@ -97,6 +98,12 @@ class Values:
         """What loads the values."""
         return _loader(self.times)
 
+    def require_zone(self, shape: Shape, what: str) -> None:
+        """Raise Refused if the values or items of a shape can be naive times. `what` would take them for UTC."""
+        for one in (shape, shape.items):
+            if (one.allows(datetime) or one.allows(object)) and one.is_naive(self.times == "naive"):
+                raise Refused(f"{what} would take a naive time for UTC", WITH_ZONE)
+
     def require_equal(self, given: Any, read: Any, place: str) -> None:
         """Raise Refused unless a value that was stored is read as it was given, apart from the adjusted times."""
         if change := changed_part(given, read, place, self.adjusted):
@@ -117,16 +124,16 @@ class Values:
             return self.store(value.get_secret_value(), ANY, place)
         return _store_scalar(value, place)
 
-    def _store_time(self, value: datetime, _: Shape, place: str) -> datetime:
-        if value.tzinfo is UTC and self.times != "naive" and not (value.microsecond % 1_000 or value.fold):
+    def _store_time(self, value: datetime, shape: Shape, place: str) -> datetime:
+        is_naive = shape.is_naive(self.times == "naive")
+        if value.tzinfo is UTC and not (is_naive or value.microsecond % 1_000 or value.fold):
             return datetime.combine(value, value.time())
         offset = value.utcoffset()
-        if offset is None and self.times != "naive":
-            advice = 'use `datetime.now(UTC)`, or open the collection with times="naive"'
+        if offset is None and not is_naive:
+            advice = 'use `datetime.now(UTC)`, or else the type `NaiveDatetime` or a collection with times="naive"'
             raise Refused(f"{place} is a datetime without a time zone", advice)
-        if offset is not None and self.times == "naive":
-            advice = 'give a naive datetime, or open the collection with times="utc"'
-            raise Refused(f'{place} has a time zone, but the collection has times="naive"', advice)
+        if offset is not None and is_naive:
+            raise Refused(f"{place} has a time zone, but its times are naive", f"give a naive datetime; {WITH_ZONE}")
         if self.times == "exact" and (offset or value.microsecond % 1_000):
             what = f"{place} {'is not in UTC' if offset else 'has microseconds'}, and BSON keeps milliseconds in UTC"
             raise Refused(what, 'open the collection with times="utc", which converts such times')
@@ -217,7 +224,14 @@ class WrittenValues(Values):
 
 
 class ShownValues(Values):
-    """Converts what a read has returned, and leaves out each default that cannot be stored, such as `datetime.min`."""
+    """Converts what a read has returned, and leaves out each default that cannot be stored, such as `datetime.min`.
+
+    It refuses such a default if the stored name of its field is `compared`, because a filter would miss it.
+    """
+
+    def __init__(self, times: Times, compared: Container[str]) -> None:
+        super().__init__(times)
+        self._compared = compared
 
     def store_fields(self, model: Any, fields: Sequence[Field], place: str) -> dict[str, Any]:
         """Return the BSON values of some fields of a model. Raises Refused for a value that is no default."""
@@ -226,7 +240,11 @@ class ShownValues(Values):
             try:
                 stored |= super().store_fields(model, [field], place)
             except Refused:
-                if field.default is None or (field.is_constant and field.default() != getattr(model, field.name)):
+                if (
+                    field.default is None
+                    or field.stored in self._compared
+                    or (field.is_constant and field.default() != getattr(model, field.name))
+                ):
                     raise
         return stored
 

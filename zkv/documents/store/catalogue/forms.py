@@ -86,8 +86,11 @@ class Lens(Protocol):
         """Whether all of these documents are stored in that form. They need only the fields of the paths."""
         ...
 
-    def shown(self, document: Any) -> Any:
-        """Return a whole document in that form, unless it is of another kind. Raises DocumentError."""
+    def shown(self, document: Any, *, is_read: bool = False) -> Any:
+        """Return a whole document in that form, unless it is of another kind. Raises DocumentError.
+
+        `is_read`: its values become results, so it raises CodecError where a read of them would.
+        """
         ...
 
 
@@ -115,11 +118,9 @@ class Form(Protocol):
         """Return an encoded filter that each stored document with the deviation matches. It is empty if none can."""
         ...
 
-    def values_of_factories(self, path: str, *, asks: bool) -> Sequence[Any] | None:
-        """Return the index values, apart from null, that default factories now give a missing field at this path.
-
-        Returns None if they depend on the document. Without `asks`, no factory is called for the first time.
-        """
+    @property
+    def values_of_factories(self) -> Callable[[str], Sequence[Any] | None]:
+        """Lists the index values, apart from null, that factories give a missing field at a path. None: unknown."""
         ...
 
     def report_lack(self) -> None:

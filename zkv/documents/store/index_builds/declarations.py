@@ -21,6 +21,7 @@ from zkv.documents.query.used_paths import filter_paths
 from zkv.documents.scalars.types import shown
 from zkv.documents.store.caches.known_declarations import Declared, FailedBuild, KnownDeclarations, Status
 from zkv.documents.store.catalogue.catalogue import check, read_rows, rows_with_prefix
+from zkv.documents.store.catalogue.due_records import is_ttl
 from zkv.documents.store.catalogue.forms import Cause, Form, first_marks
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.templates import BLANK, Template
@@ -315,7 +316,8 @@ class Declarations:
             escaped = [not known.recorded.isdisjoint(one) for one in self._defaults_of_successors(index, collection)]
             return Declared(index, key, Status.REMOVED, blocks=bool(escaped) and all(escaped))
         if is_related(index, ready):
-            return Declared(index, key, Status.DIFFERENT, blocks=not is_enforced(index, collection))
+            expires = any(is_ttl(one) and is_related(index, [one]) for one in (index, *ready))
+            return Declared(index, key, Status.DIFFERENT, blocks=expires or not is_enforced(index, collection))
         missing = Declared(index, key, Status.MISSING, blocks=True)
         return missing._replace(blocks=index.is_unique or missing.expires or key not in known.too_large)
 

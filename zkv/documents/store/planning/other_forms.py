@@ -212,10 +212,10 @@ class Risks:
     def _at(self, path: str) -> list[Deviation]:
         return [one for one in self._form.deviations(path) if one.cause not in _BY_FILTER or self.matters(one)]
 
-    def matters(self, deviation: Deviation, *, asks: bool = False) -> bool:
-        """Whether documents with the deviation can make the plan wrong. See `Form.values_of_factories` for `asks`."""
+    def matters(self, deviation: Deviation) -> bool:
+        """Whether documents with the deviation can make the plan wrong."""
         if deviation.cause is Cause.COMPUTED:
-            found = values_of_missing(self._form, deviation, asks=asks)
+            found = values_of_missing(self._form, deviation)
             return found is None or (bool(found) and self._can_match(deviation._replace(values=tuple(found))))
         if deviation.cause is Cause.DEFAULT:
             return self._can_match(deviation)
@@ -311,11 +311,11 @@ def named_ids(spec: Spec) -> Iterator[Any]:
             yield from _points(intervals({name: condition}).get(name))
 
 
-def values_of_missing(form: Form, deviation: Deviation, *, asks: bool = False) -> Sequence[Any] | None:
+def values_of_missing(form: Form, deviation: Deviation) -> Sequence[Any] | None:
     """Return the index values that all documents with this deviation show in place of a missing field, if known."""
     if deviation.cause is Cause.DEFAULT:
         return deviation.values
-    return form.values_of_factories(deviation.path, asks=asks) if deviation.cause is Cause.COMPUTED else None
+    return form.values_of_factories(deviation.path) if deviation.cause is Cause.COMPUTED else None
 
 
 def with_defaults_in_order(form: Form, plan: Plan, guards: Sequence[Guard], deviation: Deviation) -> Plan | None:

@@ -83,7 +83,7 @@ class FormMatches(Matches):
         if lens.passes(decoded):
             return decoded
         pairs = zip(each(decoded), page, strict=True)
-        return (one if lens.passes((one,)) else lens.shown(stored.exact) for one, stored in pairs)
+        return (one if lens.passes((one,)) else lens.shown(stored.exact, is_read=True) for one, stored in pairs)
 
     def guard(self, opened: OpenCollection) -> Guarded | None:
         """Return the function that adds the guards of the current plan to a read. A sample needs none."""
@@ -265,7 +265,7 @@ class FormMatches(Matches):
         wanted = {
             (collection.id, index.name): WantedGuard(index, deviation.path)
             for deviation, index in risks.lacking
-            if (collection.id, index.name) not in form.unbuildable and risks.matters(deviation, asks=True)
+            if (collection.id, index.name) not in form.unbuildable and risks.matters(deviation)
         }
         if state.is_at_one_moment:
             form.postponed |= wanted
@@ -280,7 +280,7 @@ class FormMatches(Matches):
         """Make the next plans allow for these deviations. Raises DocumentError if a search would miss a document."""
         for deviation in found:
             search = next((one for one in risks if deviation.path in one.searched), None)
-            if not any(one.matters(deviation, asks=True) for one in risks):  # by what its default factory gives
+            if not any(one.matters(deviation) for one in risks):
                 self._absent = [*self._absent, deviation]
             elif search is not None:
                 yield from self._require_no_miss(collection, search, deviation)

@@ -2,11 +2,15 @@
 
 A token is not signed, so anyone can make one. That is safe because its values are only ever compared with those of
 the query's matches. None becomes part of a filter. Its checksum tells a damaged token, or that of another query.
+
+If the projection hides one of those values, the token is encrypted. The key comes from the collection's random UUID,
+which each client of the collection knows, and the holder of a token does not.
 """
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping
 from hashlib import blake2b
+from importlib import import_module
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.errors import DocumentError, InvalidPageToken
@@ -30,25 +34,29 @@ class PageEnd(NamedTuple):
 
 
 class PageTokens:
-    """Writes and reads the tokens of one query, whose sort does not have TIES yet."""
+    """Writes and reads the tokens of one query, whose sort does not have TIES yet.
 
-    def __init__(self, namespace: Namespace, query: Query) -> None:
+    Where a token `is_secret`, the methods need the collection's `uuid`.
+    """
+
+    def __init__(self, namespace: Namespace, query: Query, projection: Mapping[str, Any]) -> None:
         self._paths = [*query.sort, TIES]
+        self.is_secret = bool(projection) and not all(_shows(projection, one) for one in (*query.sort, "_id"))
         conditions = dict(sorted(_comparable(query.filter).items()))
         self._query = encode_key([".".join(namespace), conditions, query.sort, repr(query.collation)])
 
-    def write(self, end: PageEnd) -> str:
+    def write(self, end: PageEnd, uuid: bytes) -> str:
         """Return the token for the page after this end."""
         values = [end.position[path] for path in self._paths]
-        return self._text(encode({"t": end.ties, "v": [[] if one is MISSING else [one] for one in values]}))
+        return self._text(encode({"t": end.ties, "v": [[] if one is MISSING else [one] for one in values]}), uuid)
 
-    def read(self, token: object) -> PageEnd:
+    def read(self, token: object, uuid: bytes) -> PageEnd:
         """Return the end that `write` was given. Raises InvalidPageToken."""
         if not isinstance(token, str):
             raise InvalidPageToken(f"the token of a page must be a str or None, not {type(token).__name__}")
         try:
-            content = urlsafe_b64decode(token + "==")[_CHECKSUM_BYTES:]
-            fields = decode(content) if self._text(content) == token else {}
+            content = self._content(urlsafe_b64decode(token + "=="), uuid)
+            fields = decode(content) if self._text(content, uuid) == token else {}
         except ValueError, DocumentError:
             fields = {}
         ties, values = fields.get("t"), fields.get("v")
@@ -60,9 +68,37 @@ class PageTokens:
     def _are_values(self, values: object) -> bool:
         return type(values) is list and len(values) == len(self._paths) and all(type(one) is list for one in values)
 
-    def _text(self, content: bytes) -> str:
-        checksum = blake2b(self._query + content, digest_size=_CHECKSUM_BYTES).digest()
-        return urlsafe_b64encode(checksum + content).decode().rstrip("=")
+    def _text(self, content: bytes, uuid: bytes) -> str:
+        if self.is_secret:
+            whole = _cipher(uuid).encrypt(content, [self._query])
+        else:
+            whole = blake2b(self._query + content, digest_size=_CHECKSUM_BYTES).digest() + content
+        return urlsafe_b64encode(whole).decode().rstrip("=")
+
+    def _content(self, whole: bytes, uuid: bytes) -> bytes:
+        """Undo `_text`. Raises ValueError."""
+        if not self.is_secret:
+            return whole[_CHECKSUM_BYTES:]
+        try:
+            return bytes(_cipher(uuid).decrypt(whole, [self._query]))
+        except import_module("cryptography.exceptions").InvalidTag:
+            raise ValueError from None
+
+
+def _cipher(uuid: bytes) -> Any:
+    """AES-SIV needs no random number. Its import is slow, and most programs never need it."""
+    key = blake2b(uuid, digest_size=32, person=b"page tokens").digest()
+    return import_module("cryptography.hazmat.primitives.ciphers.aead").AESSIV(key)
+
+
+def _shows(projection: Mapping[str, Any], path: str) -> bool:
+    """Whether the results surely have the whole value at a path."""
+    above = [one for name, one in projection.items() if f"{path}.".startswith(f"{name}.")]
+    below = [one for name, one in projection.items() if name.startswith(f"{path}.")]
+    if above or below:
+        return not below and all(type(one) in (bool, int) and one for one in above)
+    flags = [one for name, one in projection.items() if name != "_id"] or list(projection.values())
+    return path.partition(".")[0] == "_id" or all(type(one) in (bool, int) and not one for one in flags)
 
 
 def _comparable(value: Any, name: str = "") -> Any:

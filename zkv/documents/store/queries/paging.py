@@ -8,14 +8,14 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from zkv.documents.errors import Code, DocumentError
+from zkv.documents.errors import Code, DocumentError, InvalidPageToken
 from zkv.documents.geo.near import with_near
 from zkv.documents.meter import each
 from zkv.documents.query.sort import TIES
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import encode
-from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
 from zkv.documents.store.planning.page_starts import Position
@@ -57,8 +57,11 @@ def read_page(
     """Return up to `size` matches as BSON, from the token `after` on. Raises DocumentError."""
     _require_fixed_order(query)
     PlanChoice(state, namespace, query)  # it refuses an invalid filter or sort, so that the token is not blamed
-    tokens = PageTokens(namespace, query)
-    ties, position = ((yield from _ties(state, namespace, query)), None) if after is None else tokens.read(after)
+    tokens = PageTokens(namespace, query, projection)
+    if after is None:
+        ties, position = (yield from _ties(state, namespace, query)), None
+    else:
+        ties, position = yield from _end_of(state, namespace, tokens, after)
     query = query._replace(sort={**query.sort, TIES: ties}, limit=size + 1, after=position)
     form = state.form
     matches = _Following(state, namespace, query) if form is None else _FormFollowing(state, namespace, query, form)
@@ -71,8 +74,25 @@ def read_page(
         return found
 
     found = yield from matches.at_one_moment(read_all)
-    token = tokens.write(PageEnd(ties, matches.position_of(found[size - 1]))) if len(found) > size else None
+    token = None
+    if len(found) > size:
+        collection = (yield from state.catalogue.find(namespace)) if tokens.is_secret else None
+        if collection is not None or not tokens.is_secret:  # else it was dropped meanwhile, so nothing follows
+            token = tokens.write(PageEnd(ties, matches.position_of(found[size - 1])), _uuid_of(collection))
     return Page([one.row.value if project is None else encode(project(one.exact)) for one in each(found[:size])], token)
+
+
+def _end_of(state: StoreState, namespace: Namespace, tokens: PageTokens, token: str) -> Steps[PageEnd]:
+    """Read a token. The cached collection can be older than the one whose key it has."""
+    if not tokens.is_secret:
+        return tokens.read(token, b"")
+    with suppress(InvalidPageToken):
+        return tokens.read(token, _uuid_of((yield from state.catalogue.find(namespace))))
+    return tokens.read(token, _uuid_of((yield from state.catalogue.current(namespace))))
+
+
+def _uuid_of(collection: Collection | None) -> bytes:
+    return b"" if collection is None else collection.uuid
 
 
 def _require_fixed_order(query: Query) -> None:

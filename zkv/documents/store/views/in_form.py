@@ -37,7 +37,7 @@ def stages_in_form(form: Form, stages: Sequence[Any], *, converts: bool) -> list
         leading += 1
     if converts:
         lens = form.lens(pipeline_fields(parsed[leading:]), False)
-        done.append({"$toModel": OwnStage({}, lambda _: Each(partial(map, partial(_shown, lens))))})
+        done.append({"$toModel": OwnStage({}, lambda _: Each(partial(map, partial(_shown, lens, is_read=True))))})
     return [*done, *stages[leading:]]
 
 
@@ -77,5 +77,5 @@ def _sorting(form: Form, order: _Spec) -> list[Any]:
     return [{"$addModel": OwnStage({"as": _SORTED}, lambda _: Each(add))}, {"$sort": by_shown}, {"$unset": _SORTED}]
 
 
-def _shown(lens: Lens, document: Document) -> Any:
-    return document if lens.passes((document,)) else lens.shown(document)
+def _shown(lens: Lens, document: Document, is_read: bool = False) -> Any:
+    return document if lens.passes((document,)) else lens.shown(document, is_read=is_read)

@@ -10,7 +10,7 @@ from typing import Any, Final, Literal, NamedTuple, Protocol
 from zkv.documents.errors import FAILURES, Code, DocumentError, UnsupportedArgument, refusal_for
 from zkv.documents.meter import each
 from zkv.documents.store.layout.requests import Steps
-from zkv.errors import Conflict, ZkvError
+from zkv.errors import ZkvError
 
 Command = Literal["insert", "update", "delete"]
 STATEMENTS_MAX: Final = 1_000  # in one command
@@ -115,17 +115,6 @@ def run_bulk(
     if total.errors:
         raise total.refusal(has_tried_all=not ordered)
     return total.result()
-
-
-def outcome_of(statement: Statement, update: Steps[tuple[int, int, Any]]) -> Steps[Outcome]:
-    """Run a single call that returns an `UpdateResult` in place of a statement."""
-    try:
-        matched, modified, upserted_id = yield from update
-    except DocumentError as error:
-        if isinstance(error, Conflict):
-            raise
-        return Outcome(errors={statement.place: error})
-    return Outcome(matched, modified, upserted={} if upserted_id is None else {statement.place: upserted_id})
 
 
 def _prepared(place: int, request: BulkRequest, prepare: Callable[[Write], Statement]) -> Statement:

@@ -98,12 +98,12 @@ def test_exists_tests_what_is_stored(indexes: list[str]) -> None:
     assert carts.raw.find_one() == {"_id": 0, "lines": [{"sku": "a", "count": 7}], "credits": 10}
 
 
-def test_default_counts_in_a_stored_document_but_not_in_an_inserted_one() -> None:
+def test_default_counts_in_a_stored_document_and_in_an_inserted_one() -> None:
     carts = holding(Cart, {}, indexes=["credits", "lines"])
     assert carts.count_documents({"$expr": {"$gt": ["$credits", 9]}}) == carts.count_documents({"lines": []}) == 1
     for query in ({"credits": 10}, {"id": 1}):
         carts.update_one(query, {"$inc": {"credits": -1}}, upsert=True)
-    assert carts.find().to_list() == [Cart(0, credits=9), Cart(1, credits=-1)]
+    assert carts.find().to_list() == [Cart(0, credits=9), Cart(1, credits=9)]
 
 
 @pytest.mark.parametrize(
@@ -209,8 +209,8 @@ def test_model_with_extras_decides_about_them() -> None:
     things = holding(Open, {"a": 1, "b": 2})
     things.update_one({"n": 1}, {"$inc": {"n": 1, "a": 1}})
     assert things.find_one() == Open(n=2, a=2, b=2)
-    things.replace_one({}, Open(a=1))
-    assert things.raw.find_one() == {"_id": 0, "n": 1, "a": 1}
+    things.update_one({}, {"$unset": {"b": 1}})
+    assert things.raw.find_one() == {"_id": 0, "n": 2, "a": 2}
     for stored in ({"of_other_model": 1}, {"n": 1, "leftover": 1}):
         with pytest.raises(zkv.DocumentError, match="would lose"):
             holding(Closed, stored).replace_one({}, Closed(n=2))

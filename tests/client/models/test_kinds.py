@@ -1,17 +1,19 @@
 """Several models in one collection: their tags, the record of the tag, and the sets of models that are refused."""
 
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from datetime import datetime
 from itertools import permutations
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 import pytest
-from pydantic import BaseModel, Field, create_model, model_validator
+from pydantic import BaseModel, BeforeValidator, Field, create_model, model_validator
+from pymongo import DeleteOne
 
 import zkv
 from tests.client.models.memory_database import database, migrate
 from tests.documents.store.shop import Shop
+from zkv.client.reports.tables import base_model
 from zkv.documents.store.layout.collection import Namespace
 
 
@@ -312,6 +314,69 @@ def test_smaller_models_keep_the_other_fields_in_any_order_of_declaration(order:
         handles[1].replace_one({"id": 1}, models[1](id=1, name="Ada L."))
     handles[1].update_one({"id": 1}, {"$set": {"name": "Ada L."}})
     assert base.accounts.find_one() == {"_id": 1, "name": "Ada L.", "password": "x7", "cents": 5}
+
+
+@pytest.mark.parametrize("is_view_first", [False, True])
+@pytest.mark.parametrize("lacked", [{"password": str}, {"password": (str, ""), "cents": (int, 0)}])
+def test_smaller_model_with_a_field_of_its_own_only_reads(lacked: Any, *, is_view_first: bool) -> None:
+    full, view = (
+        create_model("Account", __base__=User, **lacked),
+        create_model("Out", __base__=User, is_me=(bool, False)),
+    )
+    base = database(Shop())
+    handles = {one: base.collection("accounts", one) for one in ((view, full) if is_view_first else (full, view))}
+    accounts, shown = handles[full], handles[view]
+    accounts.insert_one(full(id=1, password="x7"))
+    assert shown.find({"is_me": False}).to_list() == [view(id=1)]
+    for write in (
+        lambda: shown.insert_one(view(id=2)),
+        lambda: shown.update_many({}, {"$set": {"is_me": True}}),
+        lambda: shown.delete_one({"id": 1}),
+        shown.drop,
+    ):
+        with pytest.raises(zkv.ZkvError, match=r"can only read|the drop"):
+            write()
+    accounts.raw.insert_one({"_id": 2, "password": "x7"})
+    assert migrate(*handles.values()).passed
+    assert accounts.raw.find_one({"_id": 2}).keys() == {"_id", "name", *lacked}
+    assert base_model([one._declared for one in handles.values()]).mapping.model is full
+
+
+def test_smaller_models_write_beside_one_that_has_all_their_fields() -> None:
+    base = database(Shop())
+    fields = [{"a": int, "b": int}, {"c": (int, 0)}, {"a": int, "b": int, "c": int}]
+    handles = [base.collection("things", create_model(f"Model{at}", **one)) for at, one in enumerate(fields)]
+    handles[0].raw.insert_one({"a": 1, "b": 1, "c": 1})
+    assert handles[1].update_one({}, {"$inc": {"c": 1}}).modified_count == 1
+
+
+@pytest.mark.parametrize("query", [{"name": "Tom"}, {"_id": 1}])
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda dogs, query: dogs.delete_one(query),
+        lambda dogs, query: dogs.delete_many(query),
+        lambda dogs, query: dogs.find_one_and_delete(query),
+        lambda dogs, query: dogs.bulk_write([DeleteOne({"_id": 7}), DeleteOne(query)]),
+        lambda dogs, query: dogs.update_one(query, {"$set": asdict(TaggedDog("Rex"))}),
+        lambda dogs, query: dogs.replace_one(query, TaggedDog("Rex")),
+    ],
+)
+def test_model_without_a_tag_writes_no_document_that_contradicts_its_literal(write: Any, query: Any) -> None:
+    dogs, cat = database(Shop()).collection("pets", TaggedDog), {"_id": 1, "name": "Tom", "kind": "cat"}
+    dogs.raw.insert_many([cat, {"_id": 2, "name": "Rex"}])
+    with pytest.raises(zkv.DocumentError) as caught:
+        write(dogs, query)
+    assert "a `Literal` has another value" in f"{caught.value} {getattr(caught.value, 'details', '')}"
+    assert dogs.delete_many({"kind": "dog"}).deleted_count == 1
+    assert dogs.raw.find().to_list() == [cat]
+
+
+def test_literal_that_a_validator_converts_is_no_contradiction() -> None:
+    dog = create_model("Dog", kind=Annotated[Literal["dog"], BeforeValidator(str.lower)])
+    dogs = database(Shop()).collection("pets", dog)
+    dogs.raw.insert_one({"kind": "DOG"})
+    assert dogs.delete_one({}).deleted_count == 1
 
 
 def test_declaration_counts_without_its_handle_and_only_once() -> None:

@@ -111,7 +111,8 @@ def test_repeated_declarations_do_not_accumulate(app: zkv.App) -> None:
     ("other_fields", "changes"),
     [
         ([("kind", Literal["dog"])], {"born": MIDNIGHT, "lives": 9}),
-        ([("tricks", int, 0)], {"born": MIDNIGHT}),
+        ([("born", date), ("tricks", int, 0)], {"born": MIDNIGHT}),
+        ([("tricks", int, 0)], {"born": MIDNIGHT, "lives": 9}),
         ([("born", date)], {"born": MIDNIGHT, "lives": 9}),
         ([("born", str)], {}),
         ([("born", Any)], {}),
@@ -132,7 +133,7 @@ def test_form_of_one_model_does_not_change_what_another_reads(app: zkv.App, othe
     ],
 )
 def test_form_that_the_model_would_read_differently_is_not_stored(app: zkv.App, field: Any, stored: Any) -> None:
-    models: Any = [app.collection("pets", one)._declared for one in (create_model("Pet", value=field), Cat)]
+    models: Any = [app.collection("pets", one)._declared for one in (create_model("Pet", born=date, value=field), Cat)]
     for some in (models[:1], models):
         with pytest.raises(Rejected) as raised:
             in_form(some, {"_id": 1, "born": MIDNIGHT, **stored})

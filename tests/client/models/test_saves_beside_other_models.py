@@ -10,10 +10,11 @@ from uuid import uuid4
 
 import pytest
 from pydantic import BaseModel, Field, create_model
+from pymongo import ReplaceOne
 
 import zkv
 from tests.client.models.carts import Bill, Card, Cart, Line
-from tests.client.models.memory_database import holding
+from tests.client.models.memory_database import holding, migrate
 from tests.client.models.orders import models
 from zkv.client.models.shapes import fields_in
 
@@ -59,6 +60,36 @@ def test_changed_object_with_undeclared_fields_is_refused(place: str, undeclared
         with pytest.raises(zkv.DocumentError, match=f"undeclared field `{undeclared}`"):
             save(changed)
     assert things.raw.find_one() == {"_id": 0, **stored}
+
+
+@pytest.mark.parametrize("is_list", [False, True])
+def test_undeclared_none_blocks_no_save(*, is_list: bool) -> None:
+    stored = {"sku": "a", "count": 1, "fax": None}
+    model = models(value=list[Line] if is_list else Line)[0]
+    things = holding(model, {"value": [stored] if is_list else stored})
+    assert migrate(things, is_check=True).warnings == []
+    things.replace_one({}, model(value=[Line("b")] if is_list else Line("b")))
+    assert things.count_documents({"value.sku": "b"}) == 1
+
+
+class Open(BaseModel, extra="allow"):
+    name: str = ""
+
+
+@pytest.mark.parametrize("is_bulk", [False, True])
+def test_replacement_keeps_the_extras_that_it_has_not_read_and_removes_the_deleted_ones(*, is_bulk: bool) -> None:
+    things = holding(Open, {"a": 1, "b": 1})
+
+    def save(model: Open) -> Any:
+        things.bulk_write([ReplaceOne({}, model)]) if is_bulk else things.replace_one({}, model)
+        return things.raw.find_one({}, {"_id": 0})
+
+    read = things.find_one()
+    del read.a
+    things.raw.update_one({}, {"$set": {"new": 1}})
+    assert save(read) == {"name": "", "b": 1, "new": 1}
+    things.raw.update_one({}, {"$set": {"a": 3}})
+    assert save(Open(name="x", b=2)) == {"name": "x", "a": 3, "b": 2, "new": 1}
 
 
 def test_nested_model_with_another_id_keeps_nothing() -> None:

@@ -24,6 +24,7 @@ class CollectionModels:
         self._declared: dict[tuple[Any, Hashable], Any] = {}
         self.models: tuple[Any, ...] = ()
         self.checked: object = None  # the last `models` that fit together
+        self.readers: set[Any] = set()  # the classes among those that must not write
 
     def add(self, new: Any, options: Hashable) -> None:
         """Register a declaration. It replaces those of a class that was defined again, or that had another tag."""

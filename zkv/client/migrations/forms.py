@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from zkv.client.models.conversion import ReadChanges
 from zkv.client.models.methods import Declaration
+from zkv.client.models.neighbours import readers_among
 from zkv.documents.migrations import Rejected
 from zkv.documents.store.layout.bson_codec import Document, encode
 from zkv.errors import CodecError
@@ -19,6 +20,9 @@ def models_of(models: Sequence[Declaration[Any]], document: Document) -> list[De
 
 def _deciding(models: Sequence[Declaration[Any]], document: Document) -> Sequence[Declaration[Any]]:
     """Select the models that decide a document's form. A kind that the program has not declared has none."""
+    if models[1:]:
+        only_read = readers_among([one.records for one in models])
+        models = [one for one in models if one.mapping.model not in only_read]
     if not models or (tag := models[0].mapping.tag) is None:
         return models
     readers = models_of(models, document)

@@ -18,9 +18,9 @@ from zkv.client.models.conversion import Conversion, ReadChanges
 from zkv.client.models.deviations import TextField, deviations, selector, text_field, values_of_factories
 from zkv.client.models.factories import is_doubtful, varies
 from zkv.client.models.form_checks import FieldChecks, stored_types
-from zkv.client.models.kinds import fixed_texts, has_other_literal
+from zkv.client.models.kinds import fixed_texts
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.shapes import Field, Refused, converts_objects, has_hooks
+from zkv.client.models.shapes import Field, Refused, Shape, converts_objects, fields_in, has_hooks
 from zkv.client.models.spellings import IN_ANY_DOCUMENT, may_begin, parse_text
 from zkv.client.models.stored_tests import (
     LOGICAL,
@@ -52,6 +52,7 @@ from zkv.errors import CodecError
 _Spec = Mapping[str, Any]
 _log: Final = logging.getLogger("zkv.models")
 _CACHED: Final = 256  # sets of paths; the keys of a dict can make any number of them
+_NOT_OF_OLD_VALUE: Final = ("$set", "$setOnInsert", "$unset", "$rename", "$currentDate")
 _NOT_PATHS: Final = LOGICAL | {"$expr", "$text", "$comment"}
 
 
@@ -70,6 +71,7 @@ class ModelForm[M]:
 
     def __init__(self, mapping: ModelMapping[M], foreign_names: Callable[[], set[str]] = set) -> None:
         self.mapping, self.foreign_names = mapping, foreign_names
+        self.deleted: frozenset[str] = frozenset()  # the extras that the replacements of one call remove
         self._original: ModelForm[M] | None = None
         self.values_of_factories: Callable[[str], Sequence[Any] | None] = lru_cache(_CACHED)(
             partial(values_of_factories, mapping)
@@ -200,7 +202,8 @@ class ModelForm[M]:
         """Return the document to store after a write has made `new` of `shown`. Raises Refused."""
         mapping = self.mapping
         merge = Merge(mapping.values(of_read=True))
-        merged = merge.fields((stored, shown, new), mapping.model, mapping.fields, written, mapping.load)
+        extras = stored.keys() - self.deleted if written is SAVED else ()  # a replacement may not have read them
+        merged = merge.fields((stored, shown, new), mapping.model, mapping.fields, written, mapping.load, extras=extras)
         return {"_id": None} | merged | {"_id": stored["_id"]}
 
     @_of_model
@@ -403,12 +406,10 @@ class _FormUpdate(NamedTuple):
     def apply(
         self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
     ) -> Document:
-        if is_insert:  # `$inc` by 1 inserts a count of 1, whatever its default is
-            return self.usual.apply(document, environment, is_insert=True)
         mapping = self.form.mapping
         try:
-            if self.is_replacement and has_other_literal(document, mapping.fields, mapping.values().load):
-                raise Refused(f"it is no {mapping.model.__name__}, because a `Literal` has another value", OTHER_KIND)
+            if is_insert:
+                return self._inserted(document, environment)
             if self._is_usual(document):
                 return self.usual.apply(document, environment, position=position)
             shown = self.lens.shown_to_write(document)
@@ -424,11 +425,32 @@ class _FormUpdate(NamedTuple):
             written = SAVED if targets is None else _written(targets.tree, operators) or {}
             return self.form.merged(document, shown, new, written)
         except Refused as error:
-            what = f"the write cannot keep the stored document: {error}; {error.advice}"
+            what = (
+                f"the write cannot {'insert its' if is_insert else 'keep the stored'} document: {error}; {error.advice}"
+            )
             raise DocumentError(what, Code.DocumentValidationFailure) from None
 
     def targets(self, document: Document, position: int | None) -> Targets | None:
         return self.usual.targets(document, position) if self._is_usual(document) else None
+
+    def _inserted(self, given: Document, environment: Environment) -> Document:
+        """Make the document of an upsert. The operators build on the defaults, apart from `$min` and `$max`."""
+        mapping, start, operators = self.form.mapping, given, self._operators(given)
+        if "_id" in given and given["_id"] is None:
+            raise Refused("the upsert would store None as its id", "filter by another field, or use `insert_one`")
+        for operator, path in operators:
+            is_given = operator in _NOT_OF_OLD_VALUE or _has_path(given, path)
+            first = self.spec[operator][".".join(path)] if operator in ("$min", "$max") and not is_given else None
+            start = _with_default(mapping, start, mapping.shape, path[:-1] if is_given else path, first)
+        new = self.usual.apply(start, environment, is_insert=True)
+        named = {*new, *(path[0] for _, path in operators)}
+        new = new | {
+            one.stored: mapping.default(one) for one in mapping.fields if one.default and one.stored not in named
+        }
+        id = new.pop("_id", None)
+        if id is None and mapping.id is not None and mapping.id.shape.allows_none:
+            id = mapping.new_id()
+        return new if id is None else {"_id": id, **new}
 
     def _is_usual(self, document: Document) -> bool:
         if (self.is_replacement or self.form.reads_undeclared) and not self.form.names.issuperset(document):
@@ -446,6 +468,19 @@ class _FormUpdate(NamedTuple):
 
 def _steps_of(paths: Iterable[str]) -> frozenset[str]:
     return frozenset(name for path in paths for name in path.split("."))
+
+
+def _with_default(mapping: ModelMapping[Any], stored: Any, shape: Shape, path: Sequence[str], first: Any) -> Any:
+    """Give each missing field on a path its default. Unless `first` is None, the last one gets that value instead."""
+    if not path or not isinstance(stored, dict):
+        return stored if path or first is None else first
+    name, value = path[0], stored.get(path[0])
+    fields = [one for kind in shape.models for one in fields_in(kind) if one.stored == name]
+    if name not in stored and len(fields) == 1 and not fields[0].is_required and (path[1:] or first is None):
+        value = mapping.default(fields[0])
+    inner = fields[0].shape if fields else shape.entries
+    new = _with_default(mapping, {} if value is None and path[1:] else value, inner, path[1:], first)
+    return stored if value is None and new in (None, {}) else stored | {name: new}
 
 
 def _has_path(value: Any, path: Sequence[str]) -> bool:

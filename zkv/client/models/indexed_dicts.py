@@ -71,6 +71,7 @@ class IndexedMethods(CollectionMethods):
         checked = store.checking(self._check, None, self._upkeep.counting_nulls)
         return CollectionMethods(checked, self._namespace, self._types)
 
-    def _check(self, collection: Collection, before: Document | None, after: Document) -> list[TextSearch]:
-        self._upkeep.check(collection, before, after)
+    def _check(self, collection: Collection, before: Document | None, after: Document | None) -> list[TextSearch]:
+        if after is not None:
+            self._upkeep.check(collection, before, after)
         return []

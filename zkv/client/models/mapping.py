@@ -11,6 +11,7 @@ from bson import Binary, ObjectId, Regex
 
 from zkv.client.models.building import builder, by_either_library, require_loadable
 from zkv.client.models.factories import has_varying_default
+from zkv.client.models.kinds import has_other_literal
 from zkv.client.models.loading import Unsteady
 from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_root_model
 from zkv.client.models.undeclared import declared_fields
@@ -111,11 +112,6 @@ class ModelMapping[M]:
         """Return a document without what the model does not declare."""
         return {"_id": document["_id"]} | declared_fields(self.values(), document, self.shape, self.fields)
 
-    @property
-    def has_own_ids(self) -> bool:
-        """Whether the model's ids can be generated, but not by the store."""
-        return self.id is not None and self.id.shape.only in (UUID, str)
-
     def id_filter(self, filter: object) -> Document | None:
         """Translate a filter that is only an id of the declared class. Returns None if it needs a `Translation`."""
         if type(filter) is not dict or len(filter) != 1 or self._id_name not in filter:
@@ -211,6 +207,19 @@ class ModelMapping[M]:
             raise Refused(f"no id of the class {kind.__name__} can be generated", "set the id, or make it an ObjectId")
         return Values(self.times).store(_NEW_IDS[kind](), ANY, "id")
 
+    def default(self, field: Field) -> Any:
+        """Return the default of a field as an upsert stores it. Raises Refused."""
+        if field.default is None:
+            raise Refused(f"the default of {field.name} depends on other fields", "insert the model first")
+        try:
+            return decode(
+                encode({"": Values(self.times, respells=True).store(field.default(), field.shape, field.name)})
+            )[""]
+        except Refused, ZkvError:
+            raise
+        except Exception as error:
+            raise Refused(f"the default of {field.name} has failed: {error!r}", "set the field") from error
+
     def inserted(self, model: M) -> Document:
         """Return the document of a new model. If its id is generated, the model gets it too, unless it is frozen."""
         document = self.document(model)
@@ -223,6 +232,20 @@ class ModelMapping[M]:
                 with suppress(AttributeError, ValueError):
                     setattr(model, self.id.name, self.read_id(document["_id"]))
         return document
+
+    def require_own(self, stored: Document) -> None:
+        """Raise DocumentError if a `Literal` of one value shows that a document to write is not the model's."""
+        if self._fixed and has_other_literal(stored, self._fixed, self.values().load):
+            with suppress(CodecError):  # a validator can convert the value
+                self.read(stored, is_wary=False)
+                return
+            what = f"the document {shown(stored['_id'])} of {self.collection} is no {self.model.__name__}"
+            advice = "declare the models with `tag`, name the field in the filter, or use `raw`"
+            raise DocumentError(f"{what}: a `Literal` has another value; {advice}", Code.DocumentValidationFailure)
+
+    @cached_property
+    def _fixed(self) -> list[Field]:
+        return [one for one in self.fields if len(one.shape.choices) == 1]
 
     def check_update(self, before: Document | None, after: Document) -> None:
         """Raise DocumentError unless the result of an update is a valid model that has the changed values."""

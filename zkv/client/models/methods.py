@@ -16,14 +16,14 @@ from zkv.client.models.form import ModelForm
 from zkv.client.models.index_upkeep import IndexUpkeep
 from zkv.client.models.indexes import DeclaredIndexes, Indexes
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.neighbours import conflict_of, foreign_names
+from zkv.client.models.neighbours import conflict_of, foreign_names, readers_among
 from zkv.client.models.pipeline_results import ModelPipeline
-from zkv.client.models.queries import Translation, equalities
+from zkv.client.models.queries import Translation
 from zkv.client.models.records import ModelRecords
 from zkv.client.models.text_duplicates import TextDuplicates
 from zkv.client.models.values import Times
 from zkv.core.client.steps import Steps
-from zkv.documents.bulk_writes import BulkRequest, BulkWriteResult, Outcome, Statement, Write, outcome_of, run_bulk
+from zkv.documents.bulk_writes import BulkRequest, BulkWriteResult, Outcome, Statement, Write, run_bulk
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.methods import (
@@ -92,7 +92,7 @@ class Declaration[M]:
         if self.beside.checked is not models:
             if conflict := conflict_of([one.records for one in models]):
                 raise InvalidRequest(f"the models of {self.mapping.collection} do not fit together: {conflict}")
-            self.beside.checked = models
+            self.beside.readers, self.beside.checked = readers_among([one.records for one in models]), models
 
     def _foreign_names(self) -> set[str]:
         return foreign_names(self.records, [one.records for one in self.beside.models])
@@ -161,7 +161,7 @@ class ModelMethods[M]:
         self._gated = gated = scope._replace(client_store=partial(declared.admission.of_client, scope.client_store))
         self._store = gated.store() if scope.buffer is None else declared.admission.gated(scope.store())
         self._namespace, self._mapping, self._form = declared.namespace, declared.mapping, declared.form
-        self._duplicates = declared.duplicates
+        self._duplicates, self._only_reads = declared.duplicates, declared.mapping.model in declared.beside.readers
         self._upkeep = IndexUpkeep(
             gated, self._store, declared.namespace, declared.indexes, self._form, declared.records
         )
@@ -185,8 +185,9 @@ class ModelMethods[M]:
 
         `upsert`: insert one if none matches. DocumentError 121: the write could lose or misplace such a field.
         """
-        query, stored = self._filter(filter, collation), self._mapping.document(replacement)
-        return (yield from self._replace(Write("replace", query, stored, {"collation": collation}, upsert=upsert)))
+        query, stored = self._filter(filter, collation), self._replacement(replacement)
+        write = Write("replace", query, stored, {"collation": collation}, upsert=upsert)
+        return self._with_id((yield from self._write(lambda plain: plain.replace(write))))
 
     def update_one(
         self,
@@ -227,7 +228,7 @@ class ModelMethods[M]:
     ) -> Steps[M | None]:
         """As `update_one`, in the order `sort`. Returns the old model, with `return_document` the new one, or None."""
         query = self._filter(filter, collation)
-        changes, _ = self._changes(update, query if upsert else None, ())
+        changes, _ = self._changes(update, ())
         options: Document = {"sort": self._order(sort), "upsert": upsert, "return_document": return_document}
         found = yield from self._write(
             lambda plain: plain.find_one_and_update(query, changes, collation=collation, **options)
@@ -238,19 +239,19 @@ class ModelMethods[M]:
         self, filter: Spec, *, sort: SortSpec | None = None, collation: CollationSpec = None
     ) -> Steps[M | None]:
         """Delete the first document that matches, in the order `sort`. Returns its model, or None."""
-        plain = yield from self._plain()
+        plain = yield from self._plain(deletes=True)
         query = self._filter(filter, collation)
         found = yield from plain.find_one_and_delete(query, sort=self._order(sort), collation=collation)
         return None if found is None else self._mapping.read(found, "unknown", is_wary=False)
 
     def delete_one(self, filter: Spec, *, collation: CollationSpec = None) -> Steps[DeleteResult]:
         """Delete the first document that matches, and return the count."""
-        plain = yield from self._plain()
+        plain = yield from self._plain(deletes=True)
         return (yield from plain.delete_one(self._filter(filter, collation), collation=collation))
 
     def delete_many(self, filter: Spec, *, collation: CollationSpec = None) -> Steps[DeleteResult]:
         """Delete all documents that match, each on its own, and return the count."""
-        plain = yield from self._plain()
+        plain = yield from self._plain(deletes=True)
         return (yield from plain.delete_many(self._filter(filter, collation), collation=collation))
 
     def bulk_write(self, requests: Iterable[BulkRequest], *, ordered: bool = True) -> Steps[BulkWriteResult]:
@@ -318,30 +319,13 @@ class ModelMethods[M]:
 
     def drop(self) -> Steps[None]:
         """Drop the collection with its documents. The next write creates the declared indexes again."""
-        if self._mapping.kinds:
+        if self._mapping.kinds or self._only_reads:
             what = f"the drop would also delete the documents that are no {self._mapping.model.__name__}"
             raise InvalidRequest(what, advice="use `delete_many({})` for this kind, or `raw.drop()` for all")
         return CollectionMethods(self._store, self._namespace).drop()
 
-    def _replace(self, write: Write) -> Steps[UpdateResult]:
-        if not self._needs_new_id(write):
-            return self._with_id((yield from self._write(lambda plain: plain.replace(write))))
-        while not (result := (yield from self._replace(write._replace(upsert=False)))).matched_count:
-            with self._mapping.refusing("a generated id does not fit", "set the id"):
-                new = {"_id": self._mapping.new_id(), **write.document}
-            try:
-                return (yield from self._replace(write._replace(document=new)))
-            except DocumentError as error:
-                if error.code != Code.ImmutableField:  # else another caller has inserted a match
-                    raise
-        return result
-
-    def _needs_new_id(self, write: Write) -> bool:
-        """The store generates only ObjectIds, and a document that exists cannot take a new id."""
-        return write.upsert and self._mapping.has_own_ids and "_id" not in (*write.document, *equalities(write.filter))
-
     def _statement_of(self, plain: CollectionMethods, write: Write) -> Statement:
-        """Translate a request of a bulk write. A replacement that `_needs_new_id` stays a `Write`."""
+        """Translate a request of a bulk write."""
         if write.kind == "insert":
             stored = self._mapping.inserted(write.document)
             body = plain.statement_of(write._replace(document=stored)).body
@@ -353,24 +337,16 @@ class ModelMethods[M]:
         if "sort" in options:
             options["sort"] = self._order(options["sort"])
         if write.kind == "update":
-            conditions = options.get("array_filters", ())
-            document, options["array_filters"] = self._changes(
-                write.document, query if write.upsert else None, conditions
-            )
+            document, options["array_filters"] = self._changes(write.document, options.get("array_filters", ()))
         elif write.kind == "replace":
-            document = self._mapping.document(write.document)
-        write = Write(write.kind, query, document, options, write.multi, write.upsert)
-        statement = plain.statement_of(write)
-        is_alone = write.kind == "replace" and self._needs_new_id(write)
-        return Statement("update", write, is_alone=True) if is_alone else statement
+            document = self._replacement(write.document)
+        return plain.statement_of(Write(write.kind, query, document, options, write.multi, write.upsert))
 
     def _send(self, statements: Sequence[Statement], *, ordered: bool) -> Steps[Outcome]:
         """Run statements of a bulk write as one command."""
         first = statements[0]
-        if isinstance(first.body, Write):
-            return (yield from outcome_of(first, self._replace(first.body)))
         if first.command == "delete":
-            plain = yield from self._plain(has_hint=any("hint" in one.body for one in statements))
+            plain = yield from self._plain(has_hint=any("hint" in one.body for one in statements), deletes=True)
             return (yield from plain.send(statements, ordered=ordered))
 
         def send(target: DocumentStore, some: Sequence[Statement]) -> Steps[Outcome]:
@@ -384,17 +360,18 @@ class ModelMethods[M]:
 
     def _update(self, filter: Spec, update: Spec, conditions: Sequence[Spec], **options: Any) -> Steps[UpdateResult]:
         query = self._filter(filter, options["collation"])
-        changes, filters = self._changes(update, query if options["upsert"] else None, conditions)
+        changes, filters = self._changes(update, conditions)
         result = yield from self._write(lambda plain: plain.update(query, changes, array_filters=filters, **options))
         return self._with_id(result)
 
-    def _plain(self, *, has_hint: bool = False) -> Steps[CollectionMethods]:
+    def _plain(self, *, has_hint: bool = False, deletes: bool = False) -> Steps[CollectionMethods]:
         """Return the methods for a read or delete."""
         if self._scope.buffer is not None and self._admission.records.other_names:
             yield from self._settle_outside()
         form, steps = self._form, self._upkeep.before_read(has_hint)
         yield from self._after_postponed(form, steps) if form.postponed else steps
-        return CollectionMethods(self._store.in_form(form), self._namespace, _AS_SENT)
+        store = self._store.checking(partial(self._check, False), form, frozenset()) if deletes else None
+        return CollectionMethods(store or self._store.in_form(form), self._namespace, _AS_SENT)
 
     def _write[T](self, write: Callable[[CollectionMethods], Steps[T]], *, inserted: int = 0) -> Steps[T]:
         """Run a write of documents. `inserted` is the number of those of an insert, which are valid models."""
@@ -405,15 +382,26 @@ class ModelMethods[M]:
     def _write_to[T](
         self, write: Callable[[CollectionMethods], Steps[T]], is_insert: bool, target: DocumentStore
     ) -> Steps[T]:
-        def check(collection: Collection, before: Document | None, after: Document) -> list[TextSearch]:
-            self._upkeep.check(collection, before, after)
-            if not is_insert:
-                self._mapping.check_update(before, after)
-            return self._duplicates.searches(collection, before, after)
-
-        checked = target.checking(check, self._form, self._upkeep.counting_nulls)
+        checked = target.checking(partial(self._check, is_insert), self._form, self._upkeep.counting_nulls)
         steps = write(CollectionMethods(checked, self._namespace, _AS_SENT))
         return self._after_guard_indexes(steps) if target is self._store else steps  # else it creates them
+
+    def _check(
+        self, is_insert: bool, collection: Collection, before: Document | None, after: Document | None
+    ) -> list[TextSearch]:
+        if self._only_reads:
+            what = f"{self._mapping.model.__name__} can only read {self._namespace}, as it has a field of its own"
+            raise DocumentError(
+                f"{what}; write through the larger model, or add the field there", Code.IllegalOperation
+            )
+        if before is not None:
+            self._mapping.require_own(before)
+        if after is None:
+            return []
+        self._upkeep.check(collection, before, after)
+        if not is_insert:
+            self._mapping.check_update(before, after)
+        return self._duplicates.searches(collection, before, after)
 
     def _after_guard_indexes[T](self, steps: Steps[T]) -> Steps[T]:
         form, collection = self._form, self._scope.client_store().cached(self._namespace)
@@ -440,6 +428,14 @@ class ModelMethods[M]:
                 yield from without_checks(store.current(self._namespace))
                 self._store.forget(self._namespace)
 
+    def _replacement(self, model: Any) -> Document:
+        """Return the document of a model. pydantic still counts a deleted extra as set, so this call can remove it."""
+        extras = getattr(model, "model_extra", None)
+        if extras is not None and (deleted := model.model_fields_set - {*extras, *type(model).model_fields}):
+            self._form = copy(self._form)
+            self._form.deleted |= deleted
+        return self._mapping.document(model)
+
     def _with_id(self, result: UpdateResult) -> UpdateResult:
         if result.upserted_id is None:
             return result
@@ -465,8 +461,8 @@ class ModelMethods[M]:
     def _hint(self, hint: str | Spec | None) -> str | Spec | None:
         return hint if hint is None or isinstance(hint, str) else self._order(hint)
 
-    def _changes(self, update: Spec, upserted: Document | None, conditions: Sequence[Spec]) -> tuple[Document, Any]:
+    def _changes(self, update: Spec, conditions: Sequence[Spec]) -> tuple[Document, Any]:
         """Translate an update and the conditions for its `$[name]`."""
         translation, what = Translation(self._mapping), "the update is invalid"
-        changes = self._mapping.attempt(what, translation.update, update, upserted)
+        changes = self._mapping.attempt(what, translation.update, update)
         return changes, self._mapping.attempt(what, translation.array_filters, conditions)

@@ -26,13 +26,36 @@ def conflict_of(models: Sequence[ModelRecords]) -> str:
             )
         if set(one.kinds) == set(other.kinds) and _literals(one) != _literals(other):
             return f"{names} differ in a `Literal` of one value, so they are two kinds; {_ADD_TAG}"
-    for kinds in {frozenset(one.kinds) for one in models}:
-        alike = [one.mapping for one in models if set(one.kinds) == kinds]
-        fields = [{"_id", *(field.stored for field in one.fields)} for one in alike]
-        if set().union(*fields) not in fields:
-            names = " and ".join(one.model.__name__ for one in alike)
+    for one in models:
+        if _full_model(one, models) is None:
+            names = " and ".join(other.mapping.model.__name__ for other in models if set(other.kinds) == set(one.kinds))
             return f"none of {names} has all fields of the others; declare such a model too, or {_ADD_TAG}"
     return ""
+
+
+def readers_among(models: Sequence[ModelRecords]) -> set[Any]:
+    """Select the smaller models with a field of their own. Their writes would make a second kind of documents."""
+    models = list(filter(_is_usable, models))
+    return {one.mapping.model for one in models if _further(one, _full_model(one, models) or one)}
+
+
+def _full_model(own: ModelRecords, models: Sequence[ModelRecords]) -> ModelRecords | None:
+    """Return the model of this kind whose documents all others can show. One with all their fields comes first."""
+    alike = [one for one in models if set(one.kinds) == set(own.kinds)]
+    by_size = sorted(alike, key=lambda full: any(_further(one, full) for one in alike))
+    return next((full for full in by_size if all(_is_smaller(one, full) for one in alike)), None)
+
+
+def _is_smaller(one: ModelRecords, full: ModelRecords) -> bool:
+    """Its own fields must have defaults. It must lack more fields than it adds, or a required one."""
+    own, lacked = _further(one, full), _further(full, one)
+    lacks_more = len(lacked) > len(own) or any(field.is_required for field in lacked)
+    return not own or (lacks_more and not any(field.is_required for field in own))
+
+
+def _further(one: ModelRecords, other: ModelRecords) -> list[Field]:
+    names = {"_id", *(field.stored for field in other.mapping.fields)}
+    return [field for field in one.mapping.fields if field.stored not in names]
 
 
 def foreign_names(own: ModelRecords, models: Sequence[ModelRecords]) -> set[str]:

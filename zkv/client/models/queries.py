@@ -1,6 +1,6 @@
 """Translates filters, updates and sort orders from the names and values of a model to those of its documents."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Annotated, Any, Final
 
@@ -9,7 +9,7 @@ from bson import Regex
 
 from zkv.client.models.filter_values import ARRAYS, UNCHECKED, can_be_array, can_be_none, readings
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.shapes import ANY, Refused, Shape, fields_in, is_model
+from zkv.client.models.shapes import ANY, Refused, Shape, is_model
 from zkv.client.models.stored_tests import LOGICAL
 from zkv.client.models.values import WITH_ZONE, StoredSet, Values, WrittenValues
 from zkv.documents.methods import IndexKeys, Spec, sort_fields
@@ -19,6 +19,7 @@ _MIRRORED: Final = {"$lt": "$gt", "$lte": "$gte", "$gt": "$lt", "$gte": "$lte"}
 _RANGES: Final = tuple(_MIRRORED)
 _BETWEEN_TIMES: Final = ("$eq", "$ne", "$cmp", "$in", *_RANGES, "$subtract", "$dateDiff", "$min", "$max", "$ifNull")
 NOW: Final = Shape(Annotated[datetime, msgspec.Meta(tz=True)])
+_SETTING: Final = ("$set", "$setOnInsert")
 _PATHS_MAX: Final = 256  # that are cached; the keys of a dict can make any number
 USE_RAW: Final = "use the collection's `raw`, which has the stored names and values"
 
@@ -88,20 +89,16 @@ class Translation:
                     self._require_optional(name, inside, name)
         return stored
 
-    def update(self, update: Spec, upserted: Document | None) -> Document:
-        """Translate an update. `upserted` is the translated filter of an upsert, which also stores the defaults."""
+    def update(self, update: Spec) -> Document:
+        """Translate an update."""
         if not isinstance(update, Mapping) or not update or not all(name.startswith("$") for name in update):
             raise Refused("an update must be a dict of $ operators", f"use replace_one; for a pipeline, {USE_RAW}")
         stored: Document = {operator: {} for operator in update}
         for operator, changes in update.items():
             for name, value in items_of(changes):
                 path, shape = self.path(name)
-                add_once(stored[operator], path, self._change(operator, value, shape, name))
-        if upserted is not None:
-            paths = [*equalities(upserted), *(path for changes in stored.values() for path in changes)]
-            paths += stored.get("$rename", {}).values()
-            if defaults := self._defaults({path.partition(".")[0] for path in paths}):
-                stored.setdefault("$setOnInsert", {}).update(defaults)
+                if path != "_id" or value is not None or operator not in _SETTING:  # None stands for no id yet
+                    add_once(stored[operator], path, self._change(operator, value, shape, name))
         return stored
 
     def array_filters(self, filters: Sequence[Spec]) -> list[Document]:
@@ -118,15 +115,6 @@ class Translation:
         if path:
             path, shape = self.path(path, shape)
         return identifier + dot + path, self._condition(condition, shape, name)
-
-    def _defaults(self, given: set[str]) -> Document:
-        defaults = {}
-        for field in fields_in(self._mapping.model):
-            name = self.path(field.name)[0]
-            if name not in given and field.default is not None:
-                value = self._values.store(field.default(), field.shape, field.name)
-                defaults[name] = self._mapping.new_id() if name == "_id" and value is None else value
-        return defaults
 
     def _require_optional(self, path: str, inside: Shape | None, place: str) -> None:
         """Refuse a test for None where no model has None. It would not even find a missing field with a default."""
@@ -343,12 +331,3 @@ def _has_set(stored: object) -> bool:
         return True
     parts = stored.values() if isinstance(stored, dict) else stored if isinstance(stored, list) else ()
     return any(map(_has_set, parts))
-
-
-def equalities(filter: Document) -> Iterator[str]:
-    """Yield the paths for which the filter of an upsert asks for certain values, so that they get no default."""
-    for name, condition in filter.items():
-        if name == "$and" or (name == "$or" and len(condition) == 1):
-            yield from (path for one in condition for path in equalities(one))
-        elif not _has_operators(condition) or condition.keys() & {"$eq", "$all"} or len(condition.get("$in", ())) == 1:
-            yield name

@@ -4,11 +4,12 @@ A write has three versions of a value: the `stored` one, the one that was `shown
 the `new` one that the write has made of that. All are BSON.
 
 A saved object keeps its undeclared fields if it is certainly the stored one: it is the document, is unchanged, or has
-the same id. If it is certainly another one, they go with the old object. In all other cases the write is refused.
+the same id. If it is certainly another one, they go with the old object. In all other cases the write is refused,
+unless they are None, which describes no value.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import Callable, Container, Hashable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -63,7 +64,7 @@ def _unsavable(values: Values, stored: Any, shape: Shape) -> Iterator[tuple[Any,
     elif isinstance(stored, dict) and not shape.allows(object) and not shape.entries.options:
         fields = fields_in(kind := values.model_of(stored, shape))
         shown = {one.stored: stored[one.stored] for one in fields if one.stored in stored}
-        others = stored.keys() - shown.keys()
+        others = [name for name in stored if name not in shown and stored[name] is not None]
         if others and extra_of(kind) == "ignore" and not converts_objects(kind) and not _has_id(stored, shown):
             yield kind, min(others)
         yield from unsavable_fields(values, stored, fields)
@@ -84,10 +85,12 @@ class Merge:
         read: Callable[[Document], Any],
         *,
         is_same: bool = True,
+        extras: Container[str] = (),
     ) -> Document:
         """Merge the stored, shown and new version of an object. `read` builds its model.
 
         `is_same` says that the new version is certainly the stored object, and not another one in its place.
+        If the model allows extras, only these `extras` stay although the new version lacks them.
         """
         stored, shown, new = versions
         names = {field.stored for field in fields}
@@ -96,12 +99,12 @@ class Merge:
             is_foreign = has_other_literal(stored, fields, self._values.load) or lacks_required(stored, fields, read)
             if is_foreign or extra_of(kind) == "forbid":
                 raise Refused(f"the stored object is no {kind.__name__}, and would lose `{others[0]}`", OTHER_KIND)
-        if extra_of(kind) == "allow":  # `new` has the extras
-            others = []
+        if extra_of(kind) == "allow":
+            others = [name for name in others if name in extras]
         if converts_objects(kind):
             others = [name for name in others if not _undoes(read, stored, new, name, written)]
-        if written is SAVED and others and not is_same:
-            what = f"a changed {kind.__name__} has the undeclared field `{others[0]}`, which may be outdated"
+        if written is SAVED and not is_same and (filled := [name for name in others if stored[name] is not None]):
+            what = f"a changed {kind.__name__} has the undeclared field `{filled[0]}`, which may be outdated"
             raise Refused(what, "set its fields by their paths with `update_one`, give it a field `id`, or use `raw`")
         merged = {name: one for name, one in stored.items() if name in names or name in others or name in new}
         for field in fields:
@@ -207,7 +210,7 @@ class Merge:
             known = {name: (one, shape.entries) for name, one in shown.items()}
             known |= {one.stored: (shown.get(one.stored), one.shape) for one in fields}
             parts = [(one, *known[name]) for name, one in stored.items() if name in known]
-            names = stored.keys() - known.keys()
+            names = {name for name in stored if name not in known and stored[name] is not None}
         return names.union(*(self._undeclared(*part) for part in parts))
 
 

@@ -107,6 +107,7 @@ def secrets_of(models: Sequence[Declaration[Any]]) -> tuple[tuple[str, tuple[Any
 def base_model(models: Sequence[Declaration[Any]]) -> Declaration[Any]:
     """Choose the model that reads all documents of the others, and has the most fields. Raises InvalidRequest."""
     models[0].require_fit()
+    models = [one for one in models if one.mapping.model not in one.beside.readers]
     mapping = models[0].mapping
     with mapping.refusing("it cannot be a table"):
         kinds = {kind for one in models for kind in one.mapping.kinds}

@@ -20,7 +20,7 @@ from zkv.documents.store.layout.collection import Collection
 
 # A caller's own rule. It gets the document before and after a write, and refuses that by a DocumentError.
 # It returns searches for its `_id` and unique values. If one of them finds any, the document is a duplicate.
-WriteCheck = Callable[[Collection, Document | None, Document], list[TextSearch]]
+WriteCheck = Callable[[Collection, Document | None, Document | None], list[TextSearch]]
 IMAGES: Final = "changeStreamPreAndPostImages"
 OPTIONS: Final = ("validator", "validationLevel", "validationAction", IMAGES)
 _CHOICES: Final = {"validationLevel": ("off", "moderate", "strict"), "validationAction": ("error", "warn")}

@@ -92,8 +92,9 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool | Write
     if validates and collection.validation and new is not None:
         require_valid(collection.validation, old.document if old is not None else None, new.document)
     searches = None
-    if callable(validates) and new is not None:
-        searches = validates(collection, old.document if old is not None else None, new.document)
+    if callable(validates):
+        before, after = old.document if old is not None else None, new.document if new is not None else None
+        searches = validates(collection, before, after)
     encoded = document.encoded_id
     if collection.placement:
         change = _placed_change(collection, effect, encoded)

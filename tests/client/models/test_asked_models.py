@@ -151,10 +151,10 @@ def test_email_address_is_converted_in_filters_and_updates() -> None:
     assert things.find_one({"value": {"$gte": "Cy@"}}) == kind(value="Cy@example.org", others=["Bob@example.org"])
 
 
-def test_default_that_cannot_be_stored_is_not_compared() -> None:
+def test_default_that_cannot_be_stored_is_compared_or_refused() -> None:
     @dataclass
     class Visit:
-        at: datetime = datetime.min
+        at: datetime = datetime(1970, 1, 1)
         count: int = 1
 
     @dataclass
@@ -165,9 +165,9 @@ def test_default_that_cannot_be_stored_is_not_compared() -> None:
 
     new_year = datetime(2026, 1, 1, tzinfo=UTC)
     users = holding(User, {"visits": [{}]}, {"seen": new_year}, indexes=["seen"])
-    for path in ("seen", "visits.at"):
-        with pytest.raises(zkv.DocumentError, match="cannot compare or store"):
-            users.count_documents({path: {"$lt": new_year}})
+    assert [one.id for one in users.find({"seen": {"$lt": new_year}})] == [0]
+    with pytest.raises(zkv.DocumentError, match="cannot compare or store"):
+        users.count_documents({"visits.at": {"$lt": new_year}})
     assert [one.id for one in users.find({"visits.count": 1})] == [0]
     assert [one.id for one in users.find({"seen": {"$exists": False}})] == [0]
 

@@ -226,7 +226,8 @@ class WrittenValues(Values):
 class ShownValues(Values):
     """Converts what a read has returned, and leaves out each default that cannot be stored, such as `datetime.min`.
 
-    It refuses such a default if the stored name of its field is `compared`, because a filter would miss it.
+    A filter would miss such a default. So if the stored name of its field is `compared`, it is refused, unless it is
+    the first or last time of any zone, or a number.
     """
 
     def __init__(self, times: Times, compared: Container[str]) -> None:
@@ -240,12 +241,13 @@ class ShownValues(Values):
             try:
                 stored |= super().store_fields(model, [field], place)
             except Refused:
-                if (
-                    field.default is None
-                    or field.stored in self._compared
-                    or (field.is_constant and field.default() != getattr(model, field.name))
-                ):
+                value = getattr(model, field.name)
+                if field.default is None or (field.is_constant and field.default() != value):
                     raise
+                if field.stored in self._compared:
+                    if type(value) is not int and value not in (datetime.min, datetime.max):
+                        raise
+                    stored[field.stored] = _store_decimal(Decimal(value), place) if type(value) is int else value
         return stored
 
 

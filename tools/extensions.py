@@ -88,7 +88,7 @@ _CALLED: Final = (
     *("locks/leases.py", "locks/blocking.py", "locks/aio.py", "client/renewal.py", "client/runners.py"),
     *("transactions/blocking.py", "transactions/aio.py", "core/client/transactions/writes.py"),
     *("client/pipeline.py", "client/transactions/same_cluster.py", "client/transactions/plain_writes.py"),
-    "client/thread_context.py",
+    *("client/thread_context.py", "client/transactions/plain_reads.py", "client/transactions/log_handlers.py"),
     "client/migrations/lost_rules.py",  # its error inherits from a class that is not compiled
     *(f"zkv/client/tasks/{name}.py" for name in ("decorators", "definitions", "handles", "running_job", "task")),
     *("client/tasks/tracing.py", "client/tasks/unset_fields.py", "client/queues/job_log.py"),

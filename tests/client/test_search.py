@@ -197,7 +197,9 @@ def test_a_search_in_a_transaction_sees_its_writes() -> None:
     def change(inside: zkv.Database) -> Any:
         inside.tickets.insert_one({"_id": 2, "subject": "inventory"})
         inside.tickets.delete_one({"_id": 1})
-        return ids(inside.tickets.search("inv").page(5).items), ids(shop.tickets.search("inv"))
+        with zkv.outside_transaction():
+            outside = ids(shop.tickets.search("inv"))
+        return ids(inside.tickets.search("inv").page(5).items), outside
 
     assert shop.transact(change) == ([2, 0], [1, 0])
 

@@ -170,7 +170,8 @@ async def test_job_and_its_effects_are_one_transaction(client: Any, table: str) 
     async with block(client.transaction()) as txn:
         txn.put(f"{table}/order", "paid")
         await done(queue.put(1, txn=txn))
-        assert await done(queue.claim(timeout_s=0)) is None
+        with zkv.outside_transaction():
+            assert await done(queue.claim(timeout_s=0)) is None
     stale = await done(queue.claim())
     await done(stale.extend(0.01))
     async with block(await done(queue.claim(timeout_s=60))) as job, block(client.transaction()) as txn:

@@ -1,12 +1,14 @@
-"""While the function of a transaction runs, a write that is no part of it is refused before it has any effect."""
+"""In the function or block of a transaction, a write that is no part of it is refused before it has any effect."""
 
 import asyncio
 import inspect
+import logging
 import os
+import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -14,7 +16,7 @@ import pytest
 from pymongo import DeleteOne
 
 import zkv
-from zkv.client.transactions.plain_writes import FunctionRun
+from zkv.client.transactions.plain_writes import RUNS, FunctionRun
 from zkv.testing import Cluster, run_jobs
 
 pytestmark = pytest.mark.cluster
@@ -254,11 +256,92 @@ def test_nested_transactions(zkv_client: zkv.Client) -> None:
     assert [key for key, _ in sorted(zkv_client.scan())] == [b"inner", b"outer"]
 
 
-def test_block_of_a_transaction_allows_plain_writes(zkv_client: zkv.Client) -> None:
+def test_block_is_covered_until_its_transaction_ends(zkv_client: zkv.Client) -> None:
+    earlier = zkv_client.transaction()
     with zkv_client.transaction() as txn:
-        zkv_client.put("plain", "1")
+        with refused():
+            zkv_client.put("plain", "1")
+        with refused(), earlier:
+            earlier.put("nested", "1")
         txn.cancel()
-    assert zkv_client.get("plain") == b"1"
+        zkv_client.put("cancelled", "1")
+    with suppress(KeyError), zkv_client.transaction():
+        raise KeyError
+    zkv_client.put("after", "1")
+    assert [key for key, _ in sorted(zkv_client.scan())] == [b"after", b"cancelled"]
+    assert RUNS.get() == ()
+
+
+def test_async_block_covers_its_tasks_until_the_commit_has_ended(zkv_client: zkv.Client) -> None:
+    client = zkv_client.app("bank").aio.client
+
+    async def main() -> None:
+        async with client.transaction() as txn:
+            txn.put("joined", "1")
+            with refused():
+                await client.put("plain", "1")
+            task = asyncio.create_task(client.put("task", "1"))
+        with refused():
+            await task
+        await client.put("after", "1")
+        await client.close()
+
+    asyncio.run(main())
+    assert [key for key, _ in sorted(zkv_client.scan())] == [b"after", b"joined"]
+
+
+def test_block_of_a_generator_covers_its_consumer_only_as_a_context_manager(zkv_client: zkv.Client) -> None:
+    def steps() -> Iterator[None]:
+        with zkv_client.transaction():
+            yield
+            with refused():
+                zkv_client.put("generator", "1")
+
+    generator = steps()
+    next(generator)
+    zkv_client.put("consumer", "1")
+    with contextmanager(steps)():
+        list(generator)
+        with refused():
+            zkv_client.put("body", "1")
+    assert list(zkv_client.scan()) == [(b"consumer", b"1")]
+
+
+class Calling(logging.Handler):
+    def __init__(self, function: Callable[[], object]) -> None:
+        super().__init__()
+        self.function = function
+
+    def emit(self, record: logging.LogRecord) -> None:
+        assert sys._getframe(3).f_code.co_filename == logging.__file__, "zkv must add no frame"
+        self.function()
+
+
+def test_log_handler_and_its_tasks_are_outside(zkv_client: zkv.Client) -> None:
+    client, log, tasks = zkv_client.app("bank").aio.client, logging.Logger("bank"), []
+    log.addHandler(Calling(lambda: zkv_client.put("line", zkv_client.get("line") or "1")))
+    log.addHandler(Calling(lambda: tasks.append(asyncio.create_task(client.put("task", "1")))))
+
+    async def pay(txn: zkv.AsyncTransaction) -> None:
+        log.info("paying")
+        await tasks[0]
+        txn.put("paid", "1")
+        with refused():
+            await client.put("plain", "1")
+
+    async def main() -> None:
+        await client.transact(pay)
+        await client.close()
+
+    asyncio.run(main())
+    assert [key for key, _ in sorted(zkv_client.scan())] == [b"line", b"paid", b"task"]
+
+
+def test_transaction_of_a_log_handler_is_covered(zkv_client: zkv.Client) -> None:
+    log = logging.Logger("bank")
+    log.addHandler(Calling(lambda: zkv_client.transact(lambda _: zkv_client.put("plain", "1"))))
+    with refused():
+        log.info("paying")
 
 
 def test_tasks_are_covered_while_the_function_runs(zkv_client: zkv.Client) -> None:

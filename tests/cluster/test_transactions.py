@@ -281,7 +281,7 @@ def test_condition_that_failed_after_a_change_of_the_read_is_repeated(
         if number == 1 and is_overtaken:
             with zkv.outside_transaction():
                 client.transact(lambda other: order(other, is_overtaken=False))
-            assert client.get("order/1", table=TABLE) == b""  # its row is not locked any more
+                assert client.get("order/1", table=TABLE) == b""  # its row is not locked any more
         txn.increment("number")
         txn.put(f"order/{number}", "", table=TABLE, if_absent=True)
         return number

@@ -344,7 +344,7 @@ class App:
           `tenants` has the columns `tenant` and `held`, which is true for a restored copy that holds its jobs.
         - `timeout_s` bounds one run with its loading. The next run goes on with what is loaded.
 
-        Raises InvalidRequest for a query that does more than read these tables, and in the function of a transaction.
+        Raises InvalidRequest for a query that does more than read these tables, and inside a transaction.
         A run raises CodecError for a stored value that does not fit its column.
         """
         from zkv.client.reports.blocking import Report

@@ -75,6 +75,7 @@ def in_this_process[F: Callable[..., Any]](function: F) -> F:
         process.check()
         return function(*args, **kwargs)
 
+    checked.__wrapped__ = function  # type: ignore[attr-defined]  # `wraps` would slow each transaction
     return cast(F, checked)
 
 

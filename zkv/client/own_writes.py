@@ -1,4 +1,4 @@
-"""Lets zkv write for itself in the function of a transaction. `transactions.plain_writes` has the rule for callers."""
+"""Lets zkv read and write for itself inside a transaction. `transactions.plain_writes` has the rule for callers."""
 
 from collections.abc import Callable
 from contextvars import ContextVar
@@ -6,12 +6,12 @@ from typing import Any, Final, cast
 
 from zkv.client.thread_context import keep_from_threads
 
-RUNS: Final = ContextVar[tuple[Any, ...]]("zkv.transactions", default=())  # at most one FunctionRun for each cluster
+RUNS: Final = ContextVar[tuple[Any, ...]]("zkv.transactions", default=())  # each is a FunctionRun
 keep_from_threads(RUNS)
 
 
 def own_writes[A: Callable[..., Any]](ask: A) -> A:
-    """Return a client's `ask` that refuses no write."""
+    """Return a client's `ask` that refuses no write, and records no read."""
 
     def send(request: object, **options: Any) -> Any:
         token = RUNS.set(())

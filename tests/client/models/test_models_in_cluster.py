@@ -301,7 +301,8 @@ def test_inserts_beside_a_text_id_fail_no_transaction(app: zkv.App, is_sharded: 
     raw.insert_one({"_id": "07"})
     with app.client.transaction() as txn:
         things.within(txn).insert_one(model(id=1))
-        things.insert_one(model(id=2))
+        with zkv.outside_transaction():
+            things.insert_one(model(id=2))
     with pytest.raises(zkv.DocumentError, match="E11000"), app.client.transaction() as txn:
         things.within(txn).insert_one(model(id=7))
     with app.client.transaction() as txn:

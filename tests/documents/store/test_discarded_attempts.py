@@ -47,7 +47,8 @@ def test_read_of_a_newer_document_moves_the_moment_without_a_log_entry(site: Sit
     with app.transaction() as txn:
         assert users.within(txn).find_one({"_id": 0}) is None
         assert users.within(txn).find({"_id": {"$lt": 2}}).to_list() == [{"_id": 1}]
-        users.update_many({"_id": {"$gt": 1}}, {"$set": {"money": 5}})
+        with zkv.outside_transaction():
+            users.update_many({"_id": {"$gt": 1}}, {"$set": {"money": 5}})
         app.requests.clear()
         assert users.within(txn).find_one({"_id": 2})["money"] == 5
         assert CommitRequest not in map(type, app.requests)

@@ -41,7 +41,8 @@ def test_databases_rows_and_jobs_commit_together_or_not_at_all(app: Application)
     def order(txn: zkv.Transaction) -> None:
         app.order(txn)
         log.within(txn).lines.insert_one({"orders": app.shop.within(txn).orders.count_documents({})})
-        assert app.counts() == (0, 0, 0)
+        with zkv.outside_transaction():
+            assert app.counts() == (0, 0, 0)
 
     with suppress(LookupError), app.transaction() as txn:
         order(txn)
@@ -84,7 +85,8 @@ def test_document_that_does_not_match_is_no_conflict(app: Application) -> None:
     with app.transaction() as txn:
         assert app.shop.within(txn).orders.find_one({"plain": 1}) is None
         app.order(txn)
-        app.shop.orders.insert_one({"plain": 2})
+        with zkv.outside_transaction():
+            app.shop.orders.insert_one({"plain": 2})
     assert app.counts() == (2, 1, 1)
 
 
@@ -146,7 +148,8 @@ def test_reads_of_documents_alone_need_no_commit(app: Application) -> None:
     with app.transaction() as txn:
         assert app.shop.within(txn).orders.find_one({"_id": 1})
         assert not txn.has_conflict()
-        app.shop.orders.delete_one({"_id": 1})
+        with zkv.outside_transaction():
+            app.shop.orders.delete_one({"_id": 1})
         commits = app.commits
     assert app.commits == commits
     assert txn.has_conflict()

@@ -135,7 +135,8 @@ def handle_in_transaction(site: Site) -> object:
     with site.client.transaction() as txn:
         job = task.within(txn).job("a")
         before = job.status().state
-        run_jobs(site.app)
+        with zkv.outside_transaction():
+            run_jobs(site.app)
         site.app.collection("marks").within(txn).insert_one({"_id": 1})
     return before, job.result(timeout_s=30)
 

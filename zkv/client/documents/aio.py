@@ -26,6 +26,7 @@ from zkv.client.shared_methods import twin_of
 from zkv.client.tenants.context import in_tenants_of_call
 from zkv.client.transactions.aio import AsyncTransaction, transact
 from zkv.client.transactions.blocking import require_no_generator
+from zkv.client.transactions.plain_reads import note_plain_read
 from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
@@ -56,9 +57,12 @@ async def run[T](ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = No
 
 async def _run[T](scope: Scope[AsyncAsk], steps: Steps[T]) -> T:
     try:
-        if scope.run_joined is None:
+        if scope.run_joined is not None:
+            return cast(T, await scope.run_joined(steps))
+        if not RUNS.get():
             return await run(scope.ask, steps)
-        return cast(T, await scope.run_joined(steps))
+        with scope.noting_reads():
+            return await run(scope.ask, steps)
     except AccessDeniedError:
         scope.client_store().access_denied()
         raise
@@ -164,6 +168,8 @@ def _by_id_first[F: Callable[..., Any]](general: F) -> F:
     async def find_one(self: "AsyncCollection | AsyncTypedCollection[Any]", *args: Any, **kwargs: Any) -> Any:
         if kwargs or len(args) != 1 or (read := self._id_read(args[0])) is None:
             return await general(self, *args, **kwargs)
+        if RUNS.get():
+            note_plain_read(self._scope.ask, read._collection.namespace)
         outcome: Any
         try:
             outcome = await self._scope.ask(read.request)

@@ -5,7 +5,7 @@ The methods are defined in `zkv.documents.methods`.
 
 import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial, wraps
 from operator import attrgetter
 from queue import Empty, SimpleQueue
@@ -24,7 +24,8 @@ from zkv.client.shared_methods import defined_by
 from zkv.client.tenants.context import ENTRIES, tenants_in
 from zkv.client.tenants.joins import Joins
 from zkv.client.transactions.blocking import Transaction, require_no_generator, transact
-from zkv.client.transactions.plain_writes import RUNS, refuse_plain_write
+from zkv.client.transactions.plain_reads import note_plain_read
+from zkv.client.transactions.plain_writes import RUNS, outside_transaction, refuse_plain_write
 from zkv.core.apps.tasks.cluster_time import ClusterTime
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.durations import Duration
@@ -48,6 +49,7 @@ from zkv.documents.methods import (
 )
 from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
 from zkv.documents.slow_queries import SlowQuery
+from zkv.documents.store.catalogue.catalogue import ON_OPEN
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.awaited_ttls import DeclaredTtls
 from zkv.documents.store.joined_documents import join
@@ -64,10 +66,8 @@ if TYPE_CHECKING:
     from zkv.client.transactions.aio import AsyncTransaction
 
 # The methods of databases and collections that a caller may use beside a transaction. A pipeline checks its last stage.
-_NO_PLAIN_WRITES: Final = frozenset(
-    {"find", "find_one", "count_documents", "distinct", "aggregate", "index_information", "list_collection_names"}
-    | {"ensure_indexes", "watch", "search"}
-)
+_READS: Final = frozenset({"find", "find_one", "count_documents", "distinct", "aggregate", "watch", "search"})
+_WITHOUT_DOCUMENTS: Final = frozenset({"index_information", "list_collection_names", "ensure_indexes"})
 compare_by(ENTRIES, tenants_in)
 
 
@@ -178,9 +178,19 @@ class Scope[A: Callable[..., Any]](NamedTuple):
             raise refusal_for(exceeded) from None
 
     def refuse_plain_write(self) -> None:
-        """Raise InvalidRequest if the function of a transaction runs, and this scope is no part of a transaction."""
+        """Raise InvalidRequest if the caller is inside a transaction, and this scope is no part of one."""
         if self.buffer is None:
             refuse_plain_write(self.ask)
+
+    @contextmanager
+    def noting_reads(self) -> Iterator[None]:
+        """The block of a plain operation inside a transaction. Each collection that it opens counts as read."""
+        token = ON_OPEN.set(partial(note_plain_read, self.ask))
+        try:
+            yield
+        finally:
+            with suppress(ValueError):  # the garbage collector closes a coroutine in any context
+                ON_OPEN.reset(token)
 
     def require_no_transaction(self) -> None:
         """Raise DocumentError if this is the scope of a transaction."""
@@ -232,9 +242,9 @@ def run[T](ask: Ask, steps: Steps[T], timeout_s: Duration | None = None) -> T:
 def strict[F: Callable[..., Any]](method: F) -> F:
     """Decorate a method so that it raises UnsupportedArgument for each argument of pymongo that zkv lacks.
 
-    A method that writes also refuses a plain write in the function of a transaction.
+    A method that writes also refuses a plain write inside a transaction. One that reads no document runs outside it.
     """
-    check, is_write = argument_check(method), method.__name__ not in _NO_PLAIN_WRITES
+    check, is_write = argument_check(method), method.__name__ not in _READS
 
     @wraps(method)
     def checked(self: Any, *args: Any, **kwargs: Any) -> Any:
@@ -247,7 +257,17 @@ def strict[F: Callable[..., Any]](method: F) -> F:
     async def checked_async(self: object, *args: Any, **kwargs: Any) -> Any:
         return await checked(self, *args, **kwargs)
 
-    return cast(F, checked_async if inspect.iscoroutinefunction(method) else checked)
+    wrapper = checked_async if inspect.iscoroutinefunction(method) else checked
+    return cast(F, _outside(wrapper) if method.__name__ in _WITHOUT_DOCUMENTS else wrapper)
+
+
+def _outside(method: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(method)
+    async def awaited(*args: Any, **kwargs: Any) -> Any:
+        with outside_transaction():
+            return await method(*args, **kwargs)
+
+    return awaited if inspect.iscoroutinefunction(method) else outside_transaction()(method)
 
 
 def like[F: Callable[..., Any]](source: Callable[..., Any], method: F) -> F:
@@ -397,11 +417,15 @@ def _within(scope: Scope[Ask], txn: Transaction) -> Scope[Ask]:
 
 def _run[T](scope: Scope[Ask], steps: Steps[T]) -> T:
     try:
-        result: T = run(scope.ask, steps) if scope.run_joined is None else scope.run_joined(steps)
+        if scope.run_joined is not None:
+            return cast(T, scope.run_joined(steps))
+        if not RUNS.get():
+            return run(scope.ask, steps)
+        with scope.noting_reads():
+            return run(scope.ask, steps)
     except AccessDeniedError:
         scope.client_store().access_denied()
         raise
-    return result
 
 
 def _blocking[**P, T](
@@ -422,6 +446,8 @@ def _by_id_first[F: Callable[..., Any]](general: F) -> F:
     def find_one(self: "Collection | TypedCollection[Any]", *args: Any, **kwargs: Any) -> Any:
         if kwargs or len(args) != 1 or (read := self._id_read(args[0])) is None:
             return general(self, *args, **kwargs)
+        if RUNS.get():
+            note_plain_read(self._scope.ask, read._collection.namespace)
         guards.check_may_wait()
         mark_awaited((read.request,))
         outcome: Any

@@ -14,7 +14,7 @@ from zkv.client.memoize.labels import label_of, result_types, return_type
 from zkv.client.renewal import AsyncRenewed, Renewed
 from zkv.client.runners import run, run_async, run_to_end
 from zkv.client.shared_methods import twin_of
-from zkv.client.transactions.plain_writes import refuse_plain_write
+from zkv.client.transactions.plain_writes import RUNS, outside_transaction, refuse_plain_write
 from zkv.core.apps.memoize.deletion import drop_results
 from zkv.core.apps.memoize.entry import Hit, MemoEntry, MemoPolicy, derived_in, hit_in, is_taken
 from zkv.core.apps.memoize.groupings import Grouping, Groupings, sweep
@@ -185,6 +185,9 @@ class Memoized[**P, R](_Function[P, R]):
     """A function whose results all clients of the cluster share. `App.memoize` and `Table.memoize` make it."""
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        if RUNS.get():  # otherwise a miss could refuse the caller's transaction
+            with outside_transaction():
+                return self(*args, **kwargs)
         groupings = self._groups.groupings
         (own, groups), client = self._keys_of(args, kwargs, groupings.followed), self._client
         form, taken = self._keys.form(args, kwargs), b""
@@ -274,6 +277,9 @@ class AsyncMemoized[**P, R](_Function[P, R]):
     """`Memoized` for asyncio. If the computing caller is cancelled, a waiting one takes over."""
 
     async def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        if RUNS.get():  # otherwise a miss could refuse the caller's transaction
+            with outside_transaction():
+                return await self(*args, **kwargs)
         groupings = self._groups.groupings
         (own, groups), client = self._keys_of(args, kwargs, groupings.followed), self._client
         form, taken = self._keys.form(args, kwargs), b""

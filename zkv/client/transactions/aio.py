@@ -2,7 +2,9 @@
 
 import asyncio
 import inspect
+import sys
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import nullcontext
 from types import TracebackType
 from typing import Self
 
@@ -12,7 +14,7 @@ from zkv.client.shared_methods import twin_of
 from zkv.client.transactions import same_cluster
 from zkv.client.transactions.blocking import Transaction, attempts_of
 from zkv.client.transactions.open_blocks import TransactionBlock
-from zkv.client.transactions.plain_writes import FunctionRun, refuse_nested
+from zkv.client.transactions.plain_writes import BlockRun, FunctionRun, refuse_nested
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes
 from zkv.core.client.request import Request
@@ -38,6 +40,7 @@ class AsyncTransaction(TransactionWrites):
         self._timeout_s = timeout_s
         self._run = run_async  # for steps that can include documents, which replace it when they join
         self._blocks: list[TransactionBlock] = []
+        self._is_attempt = False  # of `transact`
 
     async def get(self, key: Bytes, *, table: str = "default", check: bool = True) -> bytes | None:
         return await run_async(self._ask, self._buffer.get(table, key, check=check), self._timeout_s)
@@ -81,15 +84,18 @@ class AsyncTransaction(TransactionWrites):
     async def __aenter__(self) -> Self:
         if self._buffer.is_of_running_task:
             raise commit_in_task_error()
-        self._blocks.append(TransactionBlock(asyncio.current_task()))
+        block = None
+        if not self._is_attempt:
+            refuse_nested(self, self._admitted[0])
+            block = BlockRun(self, self._admitted[0], sys._getframe(1))
+        self._blocks.append(TransactionBlock(asyncio.current_task(), block))
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if self._blocks:
-            self._blocks.pop().close()
-        await self._run(self._ask, self._buffer.leave(error), self._timeout_s)
+        with self._blocks.pop() if self._blocks else nullcontext():
+            await self._run(self._ask, self._buffer.leave(error), self._timeout_s)
 
 
 async def transact[T](
@@ -116,7 +122,7 @@ async def _repeat[T](
         await asyncio.sleep(pause_s)
         transaction, reservation = AsyncTransaction(ask, timeout_s=attempts.left_s), attempts.reservation()
         buffer = transaction._buffer
-        buffer.gives_way = True
+        buffer.gives_way = transaction._is_attempt = True
         buffer.may_assume = last is None
         if last is None and hot is not None and hot.by_kind:
             reads = hot.of(kind_of_function(function), machine.monotonic_s())

@@ -1,8 +1,10 @@
 """Transactions of the synchronous client. The rules are in `zkv.core.client.transactions`."""
 
 import inspect
+import sys
 import time
 from collections.abc import Callable, Iterable
+from contextlib import nullcontext
 from threading import get_ident
 from types import TracebackType
 from typing import Any, Protocol, Self
@@ -11,7 +13,7 @@ from zkv.client import guards
 from zkv.client.runners import Ask, run
 from zkv.client.transactions import same_cluster
 from zkv.client.transactions.open_blocks import TransactionBlock
-from zkv.client.transactions.plain_writes import FunctionRun, refuse_nested
+from zkv.client.transactions.plain_writes import BlockRun, FunctionRun, refuse_nested
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes
 from zkv.core.client.steps import Steps
@@ -34,7 +36,7 @@ class Transaction(TransactionWrites):
 
     Leaving the `with` block commits, and an exception discards the writes. Reads return the transaction's own writes.
     If the block ends with an exception or after `cancel`, it still checks its reads, and raises Conflict if they may be
-    inconsistent with each other.
+    inconsistent with each other. Plain reads and writes in the block follow the rules of `Client.transact`.
     """
 
     def __init__(self, ask: Ask, *, timeout_s: Duration | None = None) -> None:
@@ -45,6 +47,7 @@ class Transaction(TransactionWrites):
         self._timeout_s = timeout_s
         self._run: _Run = run  # for steps that can include documents, which replace it when they join
         self._blocks: list[TransactionBlock] = []
+        self._is_attempt = False  # of `transact`
 
     def get(self, key: Bytes, *, table: str = "default", check: bool = True) -> bytes | None:
         """Return the value with this transaction's own writes applied, or None if there is no row.
@@ -94,15 +97,18 @@ class Transaction(TransactionWrites):
     def __enter__(self) -> Self:
         if self._buffer.is_of_running_task:
             raise commit_in_task_error()
-        self._blocks.append(TransactionBlock(get_ident()))
+        block = None
+        if not self._is_attempt:
+            refuse_nested(self, self._admitted[0])
+            block = BlockRun(self, self._admitted[0], sys._getframe(1))
+        self._blocks.append(TransactionBlock(get_ident(), block))
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if self._blocks:
-            self._blocks.pop().close()
-        self._run(self._ask, self._buffer.leave(error), self._timeout_s)
+        with self._blocks.pop() if self._blocks else nullcontext():
+            self._run(self._ask, self._buffer.leave(error), self._timeout_s)
 
 
 def transact[T](ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration, hot: HotRows | None = None) -> T:
@@ -114,7 +120,7 @@ def transact[T](ask: Ask, function: Callable[[Transaction], T], timeout_s: Durat
             time.sleep(pause_s)
         transaction, reservation = Transaction(ask, timeout_s=attempts.left_s), attempts.reservation()
         buffer = transaction._buffer
-        buffer.gives_way = True
+        buffer.gives_way = transaction._is_attempt = True
         buffer.may_assume = last is None
         if last is None and hot is not None and hot.by_kind:
             reads = hot.of(kind_of_function(function), machine.monotonic_s())

@@ -1,4 +1,4 @@
-"""Refuses a plain write while the function of a transaction runs, because each repetition would apply it again.
+"""Refuses a plain write in the function or block of a transaction, because a rollback would not undo it.
 
 A client checks each request that a caller gives it. An operation of several steps is checked before its first one,
 by `refuse_plain_write`, and its runner then sends all steps as `own_writes`. So a read can create an index, and a lock
@@ -7,16 +7,21 @@ or a cached result can be stored.
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from types import FrameType
 from typing import Any, Final
 
 from zkv.client import guards
 from zkv.client.own_writes import RUNS as RUNS
+from zkv.client.tenants.frames import frames_of_task, owning_generator
+from zkv.client.transactions.log_handlers import keep_handlers_outside
 from zkv.client.transactions.same_cluster import AnyAsk, is_same
 from zkv.core.client.request import WRITE, AdminRequest, CommitRequest, KeyRequest, Request
+from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.core.protocol.messages import DropTable
 from zkv.errors import InvalidRequest
 
-_OUTSIDE: Final = "`with zkv.outside_transaction():`"
+OUTSIDE: Final = "`with zkv.outside_transaction():`"
+keep_handlers_outside()
 
 
 class FunctionRun:
@@ -24,7 +29,7 @@ class FunctionRun:
 
     __slots__ = ("_has_ended", "_process", "_token", "ask", "transaction")
 
-    def __init__(self, transaction: object, ask: AnyAsk) -> None:
+    def __init__(self, transaction: Any, ask: AnyAsk) -> None:
         self.transaction = transaction
         self.ask = ask
         self._process = guards.current_process()
@@ -53,17 +58,54 @@ class FunctionRun:
         return not self._has_ended and not self._process.is_forked_child
 
 
+class BlockRun(FunctionRun):
+    """The `with` block of a transaction, which `frame` enters. Nothing repeats it, so `commit` and `cancel` end it.
+
+    A generator shares its context with its consumer. So its block covers only the code that the generator calls.
+    """
+
+    __slots__ = ("_generator", "_is_left", "_runs")
+
+    def __init__(self, transaction: TransactionWrites, ask: AnyAsk, frame: FrameType) -> None:
+        super().__init__(transaction, ask)
+        self._generator = owning_generator(frame)
+        self._is_left = False
+        self.__enter__()
+        self._runs = RUNS.get()
+
+    def leave(self) -> None:
+        """Stop covering the code of the block. The tasks that it has covered so far stay covered until `end`."""
+        if self._generator is not None or self._has_finished():
+            self.end()
+        self._is_left, self._generator, runs, self._runs = True, None, self._runs, ()
+        if RUNS.get() is runs:
+            super().leave()
+        else:  # the blocks of generators end in any order
+            RUNS.set(tuple(run for run in RUNS.get() if run is not self))
+
+    @property
+    def covers_caller(self) -> bool:
+        """Whether it lasts, and the caller belongs to it."""
+        if not super().covers_caller or (not self._is_left and self._has_finished()):
+            return False
+        return self._generator is None or self._generator in frames_of_task()
+
+    def _has_finished(self) -> bool:
+        return (transaction := self.transaction) is None or bool(transaction._buffer.is_finished)
+
+
 def running_functions() -> list[FunctionRun]:
-    """Return the functions of transactions to which the running code belongs. `outside_transaction` hides them."""
+    """Return the functions and blocks of transactions to which the running code belongs."""
     return [run for run in RUNS.get() if run.covers_caller]
 
 
 @contextmanager
 def outside_transaction() -> Iterator[None]:
-    """Allow plain writes inside the function of a transaction: `with zkv.outside_transaction(): log.insert_one(line)`.
+    """Allow plain writes and reads inside a transaction: `with zkv.outside_transaction(): log.insert_one(line)`.
 
-    Such a write takes effect at once, stays after a rollback, and is made again if the function is repeated. The block
-    also covers the tasks that it starts. Coroutines use the same `with`, and await the write inside it.
+    Such a write takes effect at once, stays after a rollback, and is made again if the function is repeated. The commit
+    does not check such a read. The block also covers the tasks that it starts. Coroutines use the same `with`, and
+    await the call inside it.
     """
     token = RUNS.set(())
     try:
@@ -74,10 +116,10 @@ def outside_transaction() -> Iterator[None]:
 
 
 def refuse_plain_write(ask: AnyAsk) -> None:
-    """Raise InvalidRequest if the function of a transaction runs in the cluster of `ask`."""
+    """Raise InvalidRequest if the caller is inside a transaction in the cluster of `ask`."""
     if RUNS.get() and _run_in_cluster_of(ask) is not None:
-        what = "a write in the function of a transaction is no part of it, and each repetition would apply it again"
-        raise InvalidRequest(what, advice=f"make it through `within(txn)`, or on purpose inside {_OUTSIDE}")
+        what = "a plain write is no part of the transaction: a rollback would keep it, and a repetition apply it again"
+        raise InvalidRequest(what, advice=f"make it through `within(txn)`, or on purpose inside {OUTSIDE}")
 
 
 def refuse_if_write(request: Request[Any], ask: AnyAsk) -> None:
@@ -91,10 +133,10 @@ def refuse_if_write(request: Request[Any], ask: AnyAsk) -> None:
 
 
 def refuse_nested(transaction: object, ask: AnyAsk) -> None:
-    """Raise InvalidRequest if the function of another transaction runs in the cluster of `ask`."""
+    """Raise InvalidRequest if the caller is inside another transaction in the cluster of `ask`."""
     if RUNS.get() and (run := _run_in_cluster_of(ask)) is not None and run.transaction is not transaction:
-        what = "transactions cannot be nested: the inner one would commit on its own, and again at each repetition"
-        raise InvalidRequest(what, advice=f"pass on `txn` and use `within(txn)`, or begin it inside {_OUTSIDE}")
+        what = "transactions cannot be nested: the inner one would commit on its own, even if the outer one fails"
+        raise InvalidRequest(what, advice=f"pass on `txn` and use `within(txn)`, or begin it inside {OUTSIDE}")
 
 
 def _run_in_cluster_of(ask: AnyAsk) -> FunctionRun | None:

@@ -210,11 +210,11 @@ class Administration:
             yield from housekeeping.collect_permitted_garbage(self._state, database)
 
     def _writing(self, namespace: Namespace) -> StoreState:
-        """Require the right to write, note in a transaction's journal that it has a writer, and return the state.
+        """Require the right to write, note the collection in a transaction's journal, and return the state.
 
         So even a write that would change nothing is refused without the right.
         """
         self._state.catalogue.authority.require(Right.WRITE, namespace)
         if self._state.transaction is not None:
-            self._state.transaction.journal.has_writer = True
+            self._state.transaction.journal.written.add(namespace)
         return self._state

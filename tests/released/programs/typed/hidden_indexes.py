@@ -47,7 +47,8 @@ def read_beside_open_transaction(site: Site, coupons: Any) -> object:
     def commit(n: int, query: dict) -> str:
         with site.client.transaction() as txn:
             coupons.within(txn).insert_one(Coupon(id=1000 + n, code="x"))
-            coupons.count_documents(query)
+            with zkv.outside_transaction():
+                coupons.count_documents(query)
         return "committed"
 
     return [attempt(commit, n, query) for n, query in enumerate(QUERIES)]
@@ -81,7 +82,8 @@ def outside_read_by_id_in_transaction(site: Site, coupons: Any) -> object:
     def commit(n: int) -> int:
         with site.client.transaction() as txn:
             coupons.within(txn).insert_one(Coupon(id=1000 + n, code="x"))
-            return coupons.count_documents({})
+            with zkv.outside_transaction():
+                return coupons.count_documents({})
 
     return [attempt(commit, n) for n in range(3)]
 

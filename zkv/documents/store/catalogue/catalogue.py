@@ -13,6 +13,7 @@ right. Each write needs `find_to_write`, or a method here that changes the colle
 
 from collections.abc import Callable, Mapping, Sequence, Set
 from contextlib import suppress
+from contextvars import ContextVar
 from typing import Any, Final, cast
 
 from zkv.core.access.rules import Right
@@ -72,6 +73,8 @@ from zkv.errors import AccessDeniedError, NoSuchTable, TableExists
 from zkv.limits import KEEP_CHANGES_MS_MAX
 
 EARLIER_NAME_TTL_MS: Final = KEEP_CHANGES_MS_MAX + 86_400_000  # longer than any change is kept
+# It is called with each collection that the running operation opens, also through a view or a join.
+ON_OPEN: Final[ContextVar[Callable[[Namespace], None] | None]] = ContextVar("zkv.on_open", default=None)
 
 
 Requirement = Callable[[Collection | None], object]  # raises DocumentError if the collection does not suit a command
@@ -152,6 +155,8 @@ class Catalogue:
     def known(self, namespace: Namespace) -> Collection | None:
         """Return the cached collection without any request, or None if it is not cached."""
         self.authority.require(Right.READ, namespace)
+        if (on_open := ON_OPEN.get()) is not None:
+            on_open(namespace)
         if self.placements is not None and namespace in self.placements.distrusted:
             return None
         known = self._collections[namespace]

@@ -23,6 +23,7 @@ from zkv.documents.store.changes.descriptions import HOME, INSERT, describe, wit
 from zkv.documents.store.changes.transaction_steps import step_fields
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import element
+from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.exact_bson import exact_document
 from zkv.documents.store.layout.keys import COPIES, DESCRIPTION, is_in_root, key_group_of
 from zkv.documents.store.layout.piece_headers import as_bytes
@@ -73,18 +74,18 @@ class Journal:
 
     - `size`, `count`: the bytes, and at most how many rows, the journal adds to those of the documents.
     - `commit`: a random number that identifies a transaction. With 0, no order across buckets is recorded.
-    - `has_writer`: an operation of the transaction has begun to write documents.
+    - `written`: the collections that an operation of the transaction has begun to write.
     - `batches`: the atomic batches that the transaction has buffered, except those that mark an index as multikey.
     - `has_large`: a state is above ROW_BYTES.
     """
 
-    __slots__ = ("_commit", "_last", "_runs", "_runs_by_key", "batches", "count", "has_large", "has_writer", "size")
+    __slots__ = ("_commit", "_last", "_runs", "_runs_by_key", "batches", "count", "has_large", "size", "written")
 
     def __init__(self, commit: int = 0) -> None:
         self.size = 0
         self.count = 0
         self.batches = 0
-        self.has_writer = False
+        self.written: set[Namespace] = set()
         self.has_large = False
         self._commit = commit
         self._runs: list[_Run] = []

@@ -1,8 +1,9 @@
 """The middleware that runs each request of a Django project in a tenant."""
 
+import asyncio
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any
+from typing import Any, Self
 
 from asgiref.sync import async_to_sync, iscoroutinefunction, sync_to_async
 from django.http import HttpResponseBadRequest
@@ -74,29 +75,56 @@ class _Served:
         if not response.streaming:
             return response
         block, close = self._block, response.close
+        # `streaming_content` would wrap an async generator in another one, which does not pass `aclose` on.
+        stream = _AsyncStream(block, response._iterator) if response.is_async else None
+        # Django closes no response that is replaced. Some releases close none whose client has left.
+        end = weakref.finalize(response, block.end if stream is None else stream.end)
 
         def close_in_block() -> None:
             try:
                 with block:
                     close()
             finally:
-                block.end()
+                end()
 
-        chunks = response.streaming_content
-        response.streaming_content = _in_block(block, chunks) if response.is_async else InBlock(block, chunks)
+        response.streaming_content = InBlock(block, response.streaming_content) if stream is None else stream
         response.close = close_in_block
-        weakref.finalize(response, block.end)  # Django closes no response that is replaced, or whose client has left
         self._is_streaming = True
         return response
 
 
-async def _in_block(block: Resumed, chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    try:
-        while True:
-            with block:
-                chunk = await anext(chunks, None)
-            if chunk is None:
-                return
-            yield chunk
-    finally:
-        block.end()
+class _AsyncStream:
+    """Makes each of the `chunks` inside the block. Django drops a stream whose client has left, so this closes it."""
+
+    def __init__(self, block: Resumed, chunks: AsyncIterator[object]) -> None:
+        self._block, self._chunks = block, chunks
+        self._suspended_in: asyncio.AbstractEventLoop | None = None
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> object:
+        self._suspended_in = None
+        try:
+            with self._block:
+                chunk = await anext(self._chunks)
+        except BaseException:
+            self._block.end()
+            raise
+        self._suspended_in = asyncio.get_running_loop()
+        return chunk
+
+    def end(self) -> None:
+        """End the block, after the `finally` of an unfinished generator has run in it. Any thread may call this."""
+        if (loop := self._suspended_in) is None or loop.is_closed():
+            self._block.end()
+        else:
+            loop.call_soon_threadsafe(lambda: loop.create_task(self._close()))
+
+    async def _close(self) -> None:
+        try:
+            with self._block:
+                if hasattr(self._chunks, "aclose"):
+                    await self._chunks.aclose()
+        finally:
+            self._block.end()

@@ -28,6 +28,13 @@ def test_wsgi_covers_each_step_of_a_body_and_its_close():
     assert (seen[1], app.current_tenant(), seen[0].run(app.current_tenant)) == ("7", None, None)
 
 
+def test_wsgi_body_has_a_length_only_if_that_of_the_application_has():
+    def serve(items):
+        return zkv.WSGITenants(lambda *_: items, of=app, find=lambda _: "a")({}, None)
+
+    assert (len(serve([b"page"])), hasattr(serve(iter([b"page"])), "__len__")) == (1, False)
+
+
 def test_a_failed_wsgi_request_leaves_no_block_on_its_thread():
     tasks = []
 
@@ -106,7 +113,56 @@ assert [task.run(app.current_tenant) for task in tasks] == [None] * 5
 """
 
 
+LEFT_STREAM = """
+import asyncio, contextvars, gc, zkv, zkv.django
+from django.conf import settings
+from django.core.asgi import get_asgi_application
+from django.http import StreamingHttpResponse
+from django.urls import path
+
+settings.configure(ROOT_URLCONF="__main__", MIDDLEWARE=["__main__.middleware"])
+app, closed = zkv.App("billing"), asyncio.Queue()
+middleware = zkv.django.tenant_middleware(of=app, find=lambda request: "a")
+
+async def rows():
+    try:
+        while True:
+            yield "row"
+    finally:
+        await asyncio.sleep(0)
+        closed.put_nowait((app.current_tenant(), contextvars.copy_context()))
+
+async def view(request):
+    return StreamingHttpResponse(rows())
+
+urlpatterns = [path("", view)]
+
+async def main():
+    messages = asyncio.Queue()
+    messages.put_nowait({"type": "http.request"})
+
+    async def send(message):
+        if message.get("body"):
+            messages.put_nowait({"type": "http.disconnect"})
+            await asyncio.Event().wait()
+
+    await get_asgi_application()({"type": "http", "method": "GET", "path": "/", "headers": []}, messages.get, send)
+    stream = await middleware(view)(None)  # Django does not close this one
+    await anext(aiter(stream))
+    del stream
+    for _ in range(2):
+        while closed.empty():
+            gc.collect()
+            await asyncio.sleep(0)
+        tenant, variables = closed.get_nowait()
+        assert (tenant, variables.run(app.current_tenant)) == ("a", None)
+
+asyncio.run(asyncio.wait_for(main(), 60))
+"""
+
+
 @pytest.mark.slow
-def test_django_ends_the_block_with_the_response():
+@pytest.mark.parametrize("program", [DJANGO, LEFT_STREAM], ids=["closed", "left"])
+def test_django_ends_the_block_with_the_response(program):
     pytest.importorskip("django")
-    subprocess.run([sys.executable, "-c", DJANGO], check=True)
+    subprocess.run([sys.executable, "-c", program], check=True)

@@ -1,8 +1,8 @@
 """Middleware that runs each request of an ASGI or WSGI application in a tenant. It needs no framework."""
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator, MutableMapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, MutableMapping, Sized
 from inspect import isawaitable
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 
 from zkv.client.tenants.context import Resumed, TenantName, Using, name_text
 from zkv.core.apps.tenants.tenant import Tenant
@@ -89,7 +89,8 @@ class WSGITenants:
             return [error.what.encode()]
         try:
             with block:
-                return _Body(block, self._inner(environ, start_response))
+                items = self._inner(environ, start_response)
+                return _SizedBody(block, items) if isinstance(items, Sized) else _Body(block, items)
         except BaseException:
             block.end()
             raise
@@ -123,3 +124,11 @@ class _Body(InBlock[bytes]):
                     self._items.close()
         finally:
             self._block.end()
+
+
+class _SizedBody(_Body):
+    """A body such as a list. If it has one item, a server sends its Content-Length."""
+
+    def __len__(self) -> int:
+        with self._block:
+            return len(cast(Sized, self._items))

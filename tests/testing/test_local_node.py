@@ -14,6 +14,7 @@ import pytest
 
 import zkv
 from zkv.client.io import default_address, socket_loop
+from zkv.testing.single_node import SingleNode
 
 KILLED = """
 import os, sys, zkv
@@ -125,4 +126,23 @@ def test_app_that_has_a_cluster_keeps_it(tmp_path: Path, monkeypatch: pytest.Mon
         monkeypatch.setenv("ZKV_ADDRESS", own.address)
         assert count() == 1
         move_default(monkeypatch, own.address)
-        assert count() == 1
+        with pytest.raises(zkv.InvalidRequest, match="or the cluster of `zkv up`"):
+            count()
+
+
+@pytest.mark.cluster
+@pytest.mark.slow
+def test_app_chooses_between_the_node_and_an_earlier_setting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    app = zkv.App("desk", timeout_s=30)
+    notes = app.collection("notes")
+    with SingleNode() as real, app.client:
+        monkeypatch.setenv("ZKV_ADDRESS", real.address)
+        notes.insert_one({})
+        with zkv.start_local(tmp_path) as local:
+            for call in lambda: notes.delete_many({}), zkv.connect:
+                with pytest.raises(zkv.InvalidRequest, match="or the cluster of ZKV_ADDRESS"):
+                    call()
+            monkeypatch.setenv("ZKV_ADDRESS", local.address)
+            assert notes.count_documents({}) == 0
+            monkeypatch.setenv("ZKV_ADDRESS", real.address)
+        assert notes.count_documents({}) == 1

@@ -158,7 +158,11 @@ def follow_started(address: str | None) -> None:
     defaults = default_address.set_started(address)
     for client in list(_clients):
         used = {seed for io in client._connections for seed in io._sockets.router.endpoints.seed_addresses}
-        if used and used <= defaults and used != set(client._addresses()):
+        try:
+            is_outdated = bool(used) and used != set(client._addresses()) and used <= defaults
+        except InvalidRequest:  # its next call raises this too
+            is_outdated = True
+        if is_outdated:
             client._disconnect()
 
 

@@ -49,8 +49,8 @@ def start_local(data: str | Path) -> LocalClient:
     same directory returns the same client, and restarts a process that has ended. Raises StartError if another program
     uses the directory, or if it belongs to a cluster of several nodes.
 
-    Apps and other clients without an address use the node of the latest call, unless ZKV_ADDRESS is set or the cluster
-    of `zkv up` is running.
+    Apps and other clients without an address use the node of the latest call. If ZKV_ADDRESS was set before, or the
+    cluster of `zkv up` is running, they raise InvalidRequest until the program sets ZKV_ADDRESS itself.
     """
     directory = Path(data).expanduser().resolve()
     with _starting():

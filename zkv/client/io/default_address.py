@@ -1,32 +1,30 @@
-"""Chooses the cluster of a client that has neither an address nor ZKV_ADDRESS: that of `zkv up` or of `start_local`."""
+"""Decides whether a client without an address uses the node of `start_local`."""
 
-import logging
+import os
 import socket
 from functools import cached_property
 from typing import Final
 
 from zkv.client.arguments import LOCAL_ADDRESS
+from zkv.client.io import allowed_addresses
+from zkv.errors import InvalidRequest
 
 _PROBE_S: Final = 1.0
 
 
 class _StartedNode:
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, earlier_setting: str | None) -> None:
         self.address = address
+        self.earlier_setting = earlier_setting  # ZKV_ADDRESS before the first of the open nodes
 
     @cached_property
-    def is_default(self) -> bool:
-        """Whether `zkv up` is not running. A program can use both, for example to copy its app's data to this node.
-
-        This is decided once, so that all clients of the process agree.
-        """
+    def is_alone(self) -> bool:
+        """Whether `zkv up` is not running. This is decided once, so that all clients of the process agree."""
         host, _, port = LOCAL_ADDRESS.rpartition(":")
         try:
             socket.create_connection((host, int(port)), _PROBE_S).close()
         except OSError as error:
             return isinstance(error, ConnectionRefusedError)
-        warning = "clients without an address use the cluster at %s; for the node of start_local, set ZKV_ADDRESS=%s"
-        logging.getLogger("zkv.client").warning(warning, LOCAL_ADDRESS, self.address)
         return False
 
 
@@ -34,9 +32,21 @@ _started: _StartedNode | None = None
 
 
 def started_address() -> str | None:
-    """Return the address of the node of `start_local` if that is the default, and otherwise None."""
-    node = _started
-    return node.address if node is not None and node.is_default else None
+    """Return the address of the node of `start_local` if that is the default, and otherwise None.
+
+    Raises InvalidRequest if the program could also mean another cluster, for example to copy its data to this node. A
+    ZKV_ADDRESS that the program has set after the start decides, and so do the fixtures of a test.
+    """
+    if (node := _started) is None:
+        return None
+    setting = os.environ.get("ZKV_ADDRESS")
+    if not setting and node.is_alone:
+        return node.address
+    if setting and (setting != node.earlier_setting or setting == node.address or allowed_addresses.are_restricted()):
+        return None
+    other = "ZKV_ADDRESS" if setting else "`zkv up`"
+    what = f"a client or app without an address could mean the node of `start_local`, or the cluster of {other}"
+    raise InvalidRequest(what, advice='give it an address, or set `os.environ["ZKV_ADDRESS"] = client.address`')
 
 
 def set_started(address: str | None) -> set[str]:
@@ -44,5 +54,6 @@ def set_started(address: str | None) -> set[str]:
     global _started
     earlier = _started
     if earlier is None or earlier.address != address:  # a cell that runs again keeps its cluster
-        _started = None if address is None else _StartedNode(address)
+        setting = os.environ.get("ZKV_ADDRESS") if earlier is None else earlier.earlier_setting
+        _started = None if address is None else _StartedNode(address, setting)
     return {LOCAL_ADDRESS} if earlier is None else {LOCAL_ADDRESS, earlier.address}

@@ -382,7 +382,7 @@ def target_of(given: tuple[Given, ...], keys: KeyFile) -> tuple[tuple[str, ...],
     variables apply.
     """
     credentials, default_keys = None, None
-    if not given and not os.environ.get("ZKV_ADDRESS") and (started := started_address()) is not None:
+    if not given and (started := started_address()) is not None:
         given = (started,)  # this node is not secured, so ZKV_KEYS belongs to another cluster
     if not given:
         given, default_keys = (os.environ.get("ZKV_ADDRESS") or LOCAL_ADDRESS,), os.environ.get(VARIABLE)

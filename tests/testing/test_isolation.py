@@ -168,6 +168,45 @@ class TestOwnFixture:
         assert os.environ["ZKV_ADDRESS"] == REAL
         assert read("real") == {zkv_client.get("real")} == {b"1"}
 """
+POOLED = """
+import zkv
+
+early, notes = zkv.connect(timeout_s=30, cache=1 << 20), zkv.App("a", timeout_s=30).collection("notes")
+
+def read():
+    return early.get("real"), notes.count_documents({})
+
+def write():
+    early.put("child", "1")
+    notes.insert_one({})
+"""
+POOLS = """
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from functools import partial
+from multiprocessing import get_context
+import pytest
+from pooled import read, write
+
+pytestmark = pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+methods = ["fork", "spawn", "forkserver"]
+kinds = [ThreadPoolExecutor, *[partial(ProcessPoolExecutor, mp_context=get_context(one)) for one in methods]]
+earlier, of_test = [kind(1) for kind in kinds], [kind(1) for kind in kinds[1:]]
+
+def results(pools, function):
+    return {future.result() for future in [pool.submit(function) for pool in pools]}
+
+def test_without_fixtures():
+    assert results(earlier, read) == {(b"1", 0)}
+
+@pytest.mark.parametrize("again", [False, True])
+def test_new_and_earlier_pools(zkv_client, again):
+    results(earlier + of_test, write)
+    assert zkv_client.documents("a").notes.count_documents({}) == len(earlier + of_test)
+
+def test_only_the_earlier_pools_return():
+    assert results(earlier, read) == {(b"1", 0)}
+    assert results(of_test, read) == {(None, len(earlier + of_test))}
+"""
 INTERRUPTED = """
 def test_interrupted(of_function, zkv_client):
     raise KeyboardInterrupt
@@ -217,6 +256,17 @@ def test_real_cluster_is_unchanged(
         client.put("real", "1")
         ended = subprocess.run(command, cwd=tmp_path, env=os.environ | {"ZKV_ADDRESS": real.address}, check=False)
         assert (list(client.scan()), ended.returncode) == ([(b"real", b"1")], status)
+
+
+@pytest.mark.slow
+def test_pools_use_the_cluster_of_the_running_test(real: SingleNode, tmp_path: Path) -> None:
+    (tmp_path / "pooled.py").write_text(POOLED)
+    (tmp_path / "test_application.py").write_text(POOLS)
+    command = [sys.executable, "-m", "pytest", "-q", "--tb=short"]
+    with real.client(timeout_s=30) as client:
+        client.put("real", "1")
+        ended = subprocess.run(command, cwd=tmp_path, env=os.environ | {"ZKV_ADDRESS": real.address}, check=False)
+        assert (list(client.scan()), ended.returncode) == ([(b"real", b"1")], 0)
 
 
 def test_failed_start_fails_only_the_tests_that_depend_on_it(tmp_path: Path) -> None:

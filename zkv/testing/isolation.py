@@ -1,8 +1,8 @@
-"""Directs the clients, apps and new child processes of this process to the cluster of a test."""
+"""Directs the clients, apps and child processes of this process to the cluster of a test."""
 
 import os
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from zkv.client.aio import AsyncClient
 from zkv.client.app_connections import restart_all
@@ -13,10 +13,8 @@ from zkv.client.lazy import AsyncLazyClient, LazyClient, addresses_of, disconnec
 from zkv.core.protocol.connection_string import parse_target
 from zkv.errors import InvalidRequest
 from zkv.net import keys
+from zkv.testing.children import SETTINGS, VARIABLES, Children, present_variables, set_variables
 from zkv.testing.cluster import CLUSTERS_OF_TESTS, Cluster
-
-_SETTINGS: Final = ("ZKV_ADDRESS", keys.VARIABLE, keys.USER_VARIABLE)
-_VARIABLES: Final = (*_SETTINGS, allowed_addresses.VARIABLE)
 
 
 class Target(NamedTuple):
@@ -33,7 +31,8 @@ class Target(NamedTuple):
 class Isolation:
     """Keeps what the process had before the first target, and restores it when there is no target any more."""
 
-    def __init__(self) -> None:
+    def __init__(self, children: Children) -> None:
+        self._children = children
         self.target: Target | None = None
         self._variables: dict[str, str | None] = {}  # their values without a target
         self._applied: dict[str, str | None] = {}
@@ -45,7 +44,7 @@ class Isolation:
         if target is not None:
             self._enter(target)
         elif self.target is not None:
-            _set_variables(self._variables)
+            set_variables(self._variables)
             while self._redirections:
                 self._redirections.popitem()[1].undo()
         self.target = target
@@ -55,7 +54,7 @@ class Isolation:
     def set_aside_changes(self) -> Callable[[], None]:
         """Keep the variables that a fixture has just set for the tests without a target. The result undoes that."""
         assert self.target is not None
-        changed = {name: os.environ.get(name) for name in _SETTINGS if os.environ.get(name) != self._applied[name]}
+        changed = {name: os.environ.get(name) for name in SETTINGS if os.environ.get(name) != self._applied[name]}
         before = {name: self._variables[name] for name in changed}
         self._variables.update(changed)
         self.switch(self.target)
@@ -63,6 +62,7 @@ class Isolation:
 
     def reconnect(self) -> None:
         """Make lazy and redirected clients forget all that they know about their cluster."""
+        self._children.generation += 1
         disconnect_all()
         restart_all()
         for client in self._redirections:
@@ -70,24 +70,34 @@ class Isolation:
 
     def _reached(self) -> object:
         """Return a value that changes whenever clients must connect again."""
-        return self.target and (self.target.cluster, self.target.allowed, [self._applied[name] for name in _SETTINGS])
+        return self.target and (self.target.cluster, self.target.allowed, [self._applied[name] for name in SETTINGS])
 
     def _enter(self, target: Target) -> None:
         if self.target is None:
-            self._variables = {name: os.environ.get(name) for name in _VARIABLES}
+            self._variables = present_variables()
         cluster = target.cluster
         own = [address for one in {cluster, *CLUSTERS_OF_TESTS} for address in (one.address, *one.addresses())]
         values = (cluster.address, str(cluster.keys) if cluster.keys else None, None, ",".join([*own, *target.allowed]))
-        self._applied = dict(zip(_VARIABLES, values, strict=True))
+        self._applied = dict(zip(VARIABLES, values, strict=True))
         if not target.overrides and (chosen := _cluster_of_tests(self._variables["ZKV_ADDRESS"])) is not None:
-            self._applied |= {name: self._variables[name] for name in _SETTINGS}
+            self._applied |= {name: self._variables[name] for name in SETTINGS}
             if chosen.keys is None:  # a key file is then that of the real cluster
                 self._applied[keys.VARIABLE] = None
-        _set_variables(self._applied)
+        set_variables(self._applied)
         for client in list(allowed_addresses.WITHOUT_ADDRESS):
             if client not in self._redirections and set(addresses_of(client)).isdisjoint(own):
                 self._redirections[client] = _Redirection(client)
                 forget_cluster(client)
+
+
+def follow_variables() -> None:
+    """In a child process, make all clients without an address connect to the cluster that the variables now name."""
+    for client in list(allowed_addresses.WITHOUT_ADDRESS):
+        if not isinstance(client._io, _Delegate):
+            _Redirection(client)
+        forget_cluster(client)
+    disconnect_all()
+    restart_all()
 
 
 class _Redirection:
@@ -137,11 +147,3 @@ def _cluster_of_tests(setting: str | None) -> Cluster | None:
     except InvalidRequest:
         return None
     return next((one for one in CLUSTERS_OF_TESTS if named <= {one.address, *one.addresses()}), None)
-
-
-def _set_variables(values: dict[str, str | None]) -> None:
-    for name, value in values.items():
-        if value is None:
-            os.environ.pop(name, None)
-        else:
-            os.environ[name] = value

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, cast
 import pytest
 
 if TYPE_CHECKING:  # pytest loads this file in every project where zkv is installed, so the import must be cheap
+    from zkv.testing.children import Children
     from zkv.testing.cluster import Cluster
     from zkv.testing.isolation import Isolation, Target
     from zkv.testing.single_node import SingleNode
@@ -31,6 +32,7 @@ class ClusterHooks:
         self._target: Target | None = None
         self._emptied: SingleNode | None = None  # for the present test
         self._created_isolation: Isolation | None = None
+        self._covered_children: Children | None = None
 
     def shared_cluster(self) -> "SingleNode":
         """Return the cluster of `zkv_shared_cluster`."""
@@ -75,6 +77,7 @@ class ClusterHooks:
             fixtures = _fixtures_of(test)
             if own := {one.argname for one in fixtures if _module_of(one) == "zkv.testing.fixtures"}:
                 self._note(test, own, {one.argname for one in fixtures})
+                self._children()  # an earlier test can start the pool that this one uses
 
     def pytest_runtest_setup(self, item: pytest.Item) -> None:
         """Choose the cluster before the first fixture. It stays until the next test, for threads that still run."""
@@ -116,13 +119,22 @@ class ClusterHooks:
         if self._shared is not None:
             self._shared.stop()
         self._switch(None)
+        if self._covered_children is not None:
+            self._covered_children.end()
+
+    def _children(self) -> "Children":
+        from zkv.testing.children import Children
+
+        if self._covered_children is None:
+            self._covered_children = Children.begin()
+        return self._covered_children
 
     def _isolation(self) -> "Isolation":
         """This is no property, because an older pytest evaluates those of a plugin, and the import is slow."""
         from zkv.testing.isolation import Isolation
 
         if self._created_isolation is None:
-            self._created_isolation = Isolation()
+            self._created_isolation = Isolation(self._children())
         return self._created_isolation
 
     def _execute(self, definition: Any, request: pytest.FixtureRequest) -> "Cluster":

@@ -32,4 +32,4 @@ class _OutsideTransactions:
 def keep_handlers_outside() -> None:
     """Wrap `Logger.callHandlers`."""
     wrapped = _OutsideTransactions(logging.Logger.callHandlers)
-    logging.Logger.callHandlers = wrapped  # type: ignore[method-assign]  # `logging` has no hook around its handlers
+    logging.Logger.callHandlers = wrapped  # type: ignore[method-assign,assignment]  # `logging` has no hook

@@ -11,9 +11,12 @@ from uuid import UUID
 from bson import ObjectId
 from msgspec.structs import replace
 
+from zkv.client.models import shapes
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import Field, Refused, Shape, converts_objects, fields_in, has_fields, is_array
 from zkv.client.models.text_forms import is_stored_as_text
+from zkv.core.client.codecs.declared_checks import declares_checks
+from zkv.core.client.codecs.validation import declared_parts, reachable
 from zkv.documents.store.catalogue.outlines import FieldOutline, Outline
 
 _TYPES: Final[dict[type, str]] = {
@@ -29,16 +32,17 @@ _TYPES: Final[dict[type, str]] = {
 }
 _CHOICES: Final = (str, int, bool)
 _LEVELS_MAX: Final = 4  # of nested models, arrays and dicts; a model can contain itself
+_FREE: Final = ((), (Any,))  # the last type argument of a container whose contents need no check
 _ANYTHING: Final = FieldOutline("", allows_none=True)
 
 
 def outline_of(mapping: ModelMapping[Any]) -> Outline:
-    """Describe a model. What only its code can decide, such as a validator, counts as fitting."""
-    model = mapping.model
-    forbids = getattr(model, "model_config", {}).get("extra") == "forbid"
-    forbids |= getattr(getattr(model, "__struct_config__", None), "forbid_unknown_fields", False)
+    """Describe a model. Of its validators and constraints, the outline only says that they exist."""
+    model, parts = mapping.model, reachable(mapping.model, declared_parts)
+    checks = any(declares_checks(one) or (shapes.is_model(one) and shapes.has_hooks(one)) for one in parts)
     kinds = mapping.kinds if all(type(one) in _CHOICES for one in mapping.kinds) else ()
-    return Outline(model.__name__, _fields(mapping.fields, _LEVELS_MAX), mapping.tag or "", kinds, forbids)
+    fields, forbids = _fields(mapping.fields, _LEVELS_MAX), shapes.extra_of(model) == "forbid"
+    return Outline(model.__name__, fields, mapping.tag or "", kinds, forbids, checks)
 
 
 def _fields(fields: Sequence[Field], levels: int) -> tuple[FieldOutline, ...]:
@@ -56,24 +60,31 @@ def _field(field: Field, levels: int) -> FieldOutline:
 
 
 def _of_shape(shape: Shape, levels: int) -> FieldOutline:
-    """Describe the values of an annotation. Their parts are described only if it has one alternative besides None."""
+    """Describe the values of an annotation, and so many levels of their parts."""
     with suppress(Refused, NameError):  # an annotation that cannot be resolved matters only if it has a value
         types = tuple(dict.fromkeys(name for option in shape.options for name in _types(*option)))
-        if not types or "" in types or any(map(converts_objects, shape.models)):
+        if not types or shape.allows(object) or any(map(converts_objects, shape.models)):
             return _ANYTHING
-        value = FieldOutline("", types, allows_none=shape.allows_none, choices=_choices(shape))
-        if levels == 1 or len(shape.options) > 1:
-            return value
+        value = FieldOutline("", () if "" in types else types, allows_none=shape.allows_none, choices=_choices(shape))
+        if len(shape.options) > 1 and not value.choices:
+            options = (Shape(kind[arguments] if arguments else kind) for kind, arguments in shape.options)
+            return replace(value, alternatives=tuple(_of_shape(one, levels) for one in options))
         kind, arguments = shape.options[0]
+        if types not in (("array",), ("object",)):
+            is_described = value.choices or kind is Literal or (kind in _TYPES and kind is not Decimal)
+            return value if is_described else replace(value, class_name=kind.__name__)
+        if levels == 1:
+            return replace(value, class_name=kind.__name__) if shape.models or arguments[-1:] not in _FREE else value
         if kind is tuple and arguments and ... not in arguments:
             return replace(value, positions=tuple(_of_shape(Shape(one), levels - 1) for one in arguments))
         if shape.models:
             optional = getattr(kind, "__optional_keys__", ())  # of a TypedDict
             fields = _fields(fields_in(shape.models[0]), levels - 1)
             fields = tuple(replace(one, is_required=False) if one.name in optional else one for one in fields)
-            return replace(value, fields=fields)
-        items, entries = (_of_shape(part, levels - 1) for part in (shape.items, shape.entries))
-        return replace(value, items=items if items.types else None, entries=entries if entries.types else None)
+            return replace(value, fields=fields, forbids_other_fields=shapes.extra_of(kind) == "forbid")
+        parts = (_of_shape(one, levels - 1) for one in (shape.items, shape.keys, shape.entries))
+        items, keys, entries = (None if one is _ANYTHING else one for one in parts)
+        return replace(value, items=items, keys=keys, entries=entries)
     return _ANYTHING
 
 

@@ -1,7 +1,8 @@
 """The *outline* of a model: the names and types of its fields, for an import, which does not have the model's code.
 
 The template of a name has the outlines that were declared for it. A shared collection also records that of the model
-which has created it.
+which has created it. An older release ignores the attributes that it does not know, but rejects each value of an
+unknown type. So what an outline says in addition goes into a new attribute.
 """
 
 from typing import Final
@@ -21,8 +22,10 @@ class FieldOutline(msgspec.Struct, frozen=True, omit_defaults=True):
     - `choices`: the only values that fit, if there are any.
     - `other_names`: those that the field has in Python, or had earlier.
     - `fields`: those of a nested model.
-    - `items`, `entries`: what the items of an array are, and the values under free keys. These have no name.
+    - `items`, `keys`, `entries`: what the items of an array are, and free keys and their values. These have no name.
     - `positions`: the items of a tuple with a fixed length.
+    - `alternatives`: those of a union, of which one must fit.
+    - `class_name`: the class in Python, if the other attributes do not say which values it takes.
     """
 
     name: str
@@ -35,16 +38,24 @@ class FieldOutline(msgspec.Struct, frozen=True, omit_defaults=True):
     items: "FieldOutline | None" = None
     entries: "FieldOutline | None" = None
     positions: "tuple[FieldOutline, ...]" = ()
+    keys: "FieldOutline | None" = None
+    alternatives: "tuple[FieldOutline, ...]" = ()
+    class_name: str = ""
+    forbids_other_fields: bool = False
 
 
 class Outline(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One model. With `kinds`, it reads only the documents whose `tag` has one of them."""
+    """One model. With `kinds`, it reads only the documents whose `tag` has one of them.
+
+    `has_checks` says that it has validators or constraints, also in a nested model.
+    """
 
     name: str
     fields: tuple[FieldOutline, ...]
     tag: str = ""
     kinds: tuple[Choice, ...] = ()
     forbids_other_fields: bool = False
+    has_checks: bool = False
 
     def encoded(self) -> str:
         """Return the stored text."""

@@ -22,6 +22,19 @@ from zkv.documents.store.catalogue import placements
 pytestmark = pytest.mark.cluster
 Command = Callable[..., tuple[int, str]]
 ID = UUID(int=7)
+MODULE = """
+from typing import Annotated
+from pydantic import AfterValidator, BaseModel, PositiveInt
+import zkv
+
+class User(BaseModel):
+    id: int
+    email: Annotated[str, AfterValidator(str.lower)]
+    age: PositiveInt
+
+app = zkv.App("crm")
+app.collection("users", User, indexes=[zkv.Index("email", unique=True)], per_tenant={per_tenant})
+"""
 
 
 class Plan(Enum):
@@ -49,6 +62,12 @@ class Contact:
 class Ticket:
     id: int
     made: datetime = field(default_factory=lambda: datetime(2027, 1, 1, tzinfo=UTC))
+
+
+@dataclass
+class Price:
+    total: Decimal
+    share: float
 
 
 class Label(TypedDict):
@@ -106,10 +125,10 @@ def test_an_import_into_a_new_tenant_has_the_indexes_and_types_of_the_model(app:
         all_of_acme = contacts.find(sort="email").to_list()
     assert ada == Contact("ada", Address("12345"), date(2024, 1, 31), Decimal("4.50"), Plan.gold, "600", ID)
     assert bob == Contact("bob", Address("678"), date(2024, 2, 1), id=bob.id)
-    for name in ("b.xlsx", "b.csv", "b.jsonl"):
+    for name in ("b.xlsx", "b.spreadsheet", "b.jsonl", "b.parquet"):
         app.tenants.create(name)
-        assert command(f"export {name} --documents crm.contacts --tenant acme")[0] == 0
-        assert command(f"import {name} --documents crm.contacts --tenant {name}")[0] == 0
+        assert command(f"export {name} --documents crm.contacts --tenant acme --format {name[2:]}")[0] == 0
+        assert command(f"import {name} --documents crm.contacts --tenant {name} --format {name[2:]}")[0] == 0
         with app.tenant(name):
             assert contacts.find(sort="email").to_list() == all_of_acme
 
@@ -175,7 +194,72 @@ def test_without_a_known_model_an_id_does_not_become_a_new_field(app: zkv.App, c
         assert (status, "--key id" in told, tickets.count_documents({})) == (1, True, 1)
         assert command(f"{line} --key id")[0] == 0
         assert tickets.distinct("_id") == [1, 2]
-    assert [command("import a.csv --documents crm.plain")[0] for _ in range(2)] == [0, 0]
+    assert [command(f"import a.csv --documents crm.plain {raw}")[0] for raw in ("", "--raw", "")] == [1, 0, 0]
+
+
+@pytest.mark.parametrize("tenant", ["", "--tenant acme"])
+def test_a_model_with_validators_needs_its_module(
+    app: zkv.App, command: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tenant: str
+) -> None:
+    module = f"users_of_crm{len(tenant)}"
+    (tmp_path / f"{module}.py").write_text(MODULE.format(per_tenant=bool(tenant)))
+    monkeypatch.syspath_prepend(tmp_path)
+    app.tenants.create("acme")
+    line = f"import a.csv --documents crm.users {tenant}"
+    status, told = command(f"{line} --module {module}", "id,email,age\n1,Ada@x.org,36\n2,ada@x.org,36\n3,bob@x.org,0\n")
+    assert status == 1
+    assert "line 3: E11000" in told
+    assert "line 4: User could not read it: Input should be greater than 0" in told
+    with app.tenant("acme"):
+        users = app.collection("users", per_tenant=bool(tenant))
+        assert users.find().to_list() == [{"_id": 1, "email": "ada@x.org", "age": 36}]
+    status, told = command(line, "id,email,age\n4,ADA@x.org,36\n")
+    assert (status, "validators or constraints" in told, "--module" in told) == (2, True, True)
+    assert command(f"{line} --raw")[0] == 0
+
+
+def test_a_module_must_have_the_model(command: Command, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for at, (options, cause) in enumerate(
+        [
+            ("--documents crm.others", "declares no model for crm.others"),
+            ("--documents shop.users", "declares no model for shop.users"),
+            ("--documents crm.users", "give --tenant"),
+            ("--documents crm.users --raw", "exclude each other"),
+            ("", "--module needs --documents"),
+        ]
+    ):
+        (tmp_path / f"crm_module{at}.py").write_text(MODULE.format(per_tenant=True))
+        monkeypatch.syspath_prepend(tmp_path)
+        status, told = command(f"import a.csv --module crm_module{at} {options}", "id\n1\n")
+        assert (status, cause in told) == (2, True)
+
+
+def test_a_float_beside_a_decimal_is_found_by_its_index(app: zkv.App, command: Command) -> None:
+    prices = app.collection("prices", Price, indexes=["share"])
+    app.migrate()
+    assert command("import a.jsonl --documents crm.prices", '{"total": 4.50, "share": 0.50}')[0] == 0
+    assert prices.find({"share": 0.5}).to_list() == [Price(Decimal("4.50"), 0.5)]
+
+
+def test_an_export_is_what_its_name_says(zkv_client: zkv.Client, command: Command, tmp_path: Path) -> None:
+    zkv_client.put("zip", "01970")
+    zkv_client.documents("crm").places.insert_one({"_id": 1, "zip": "01970"})
+    for source in ("", "--documents crm.places"):
+        for name, causes in [
+            ("a.csv", ["'01970'", "--format csv", "--format spreadsheet", "xlsx"]),
+            ("a.xls", [".xls"]),
+            ("a.json", [".jsonl"]),
+        ]:
+            status, told = command(f"export {name} {source}")
+            assert (status, (tmp_path / name).exists()) == (2, False)
+            assert [cause for cause in causes if cause not in told] == []
+    for name in ("a.parquet", "a.xlsx"):
+        assert command(f"export {name}")[0] == 0
+        zkv_client.delete("zip")
+        assert command(f"import {name}")[0] == 0
+        assert zkv_client.get("zip") == b"01970"
+    assert "has no sheet 'other'" in command("import a.xlsx --sheet other")[1]
+    assert "--sheet applies to xlsx" in command("import a.parquet --sheet other")[1]
 
 
 def test_a_name_that_is_shared_again_loses_the_model_of_its_tenants(

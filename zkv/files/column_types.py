@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 from zkv.errors import InvalidRequest
 
+EXACT_FLOATS: Final = range(-(2**53), 2**53 + 1)  # the integers that a float keeps
 _INT64_MAX: Final = 2**63 - 1
 _CHARACTERS_MAX: Final = 64  # a longer cell is never a number
 _SHOWN_CHARACTERS_MAX: Final = 40

@@ -3,7 +3,7 @@
 import csv
 import io
 import json
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from tempfile import SpooledTemporaryFile
 from typing import IO, Any, BinaryIO, Final, NamedTuple
@@ -46,7 +46,8 @@ class Typing(NamedTuple):
 
     `mark` is the decimal mark, or None to infer it for each column. The columns in `texts` stay text. In the other
     columns, a cell with a text of `nulls` becomes null. The columns in `types` have given types. `known` has the types
-    that a model or a workbook gives to titles, which count unless an option names the column.
+    that a model or a workbook gives to titles, which count unless an option names the column. With `keeps_digits`, a
+    JSON file is read as by that option of `parse_json`.
     """
 
     mark: Mark | None = None
@@ -54,14 +55,18 @@ class Typing(NamedTuple):
     nulls: tuple[str, ...] = ()
     types: tuple[GivenType, ...] = ()
     known: Mapping[str, str] = {}
+    keeps_digits: bool = False
 
 
 class Table(NamedTuple):
-    """Documents as rows of cells, with the type of each title, and the options by which an import reads them as csv."""
+    """Documents as rows of cells, with the type of each title, and the options by which an import reads them as csv.
+
+    A cell has its text and its own type, which is "" for null. Each call of `rows` begins at the first row.
+    """
 
     types: dict[str, str]
-    rows: Iterator[list[str]]
-    import_options: str
+    rows: Callable[[], Iterator[Sequence[tuple[str, str]]]]
+    import_options: str = ""
 
 
 @contextmanager
@@ -71,13 +76,11 @@ def read_documents(
     reading: Reading,
     typing: Typing,
     tell: Callable[[str], None],
-    titles: Iterable[str] = (),
 ) -> Iterator[Iterator[DocumentLine]]:
     """Provide an iterator over the documents of a file. An invalid line comes with a `fault`.
 
     The column or field `reading.key` becomes the `_id`. A csv file is first read to its end, and `tell` gets the
-    decision on each column that has numbers. A first row with one of the `titles` is a header. Raises InvalidRequest if
-    the file as a whole cannot be read.
+    decision on each column that has numbers. Raises InvalidRequest if the file as a whole cannot be read.
     """
     assumes_tabs = form is Format.tsv and reading.delimiter is None
     if assumes_tabs:
@@ -87,7 +90,7 @@ def read_documents(
         lines = read_lines(source, form, reading)
         if reading.records is None:
             lines = _naming_a_wrapper(lines, tell)
-        yield (_with_id(_of_json(line), key) for line in lines)
+        yield (_with_id(_of_json(line, typing), key) for line in lines)
         return
     text = utf8_source(source, reading.encoding, reading.skipped_lines)
     layout = csv_layout(text, reading._replace(key=key or ALL_FIELDS))  # a row that has the key's title is a header
@@ -97,14 +100,21 @@ def read_documents(
     with SpooledTemporaryFile(_MEMORY_BYTES_MAX) as spool:
         lines = read_csv(text, reading._replace(header=layout.has_header))
         names, columns = _columns_of(map(_checked_tsv_row, lines) if assumes_tabs else lines, typing, spool)
-        _check_titles(layout.unsure_titles, {*typing.texts, *(one.column for one in typing.types), *titles})
+        check_titles(layout.unsure_titles, typing)
         paths = field_paths(["_id" if name == key else name for name in names], tell)
         expects_points = delimiter != ";" and not any(column.has_decimal_commas for column in columns)
         decisions = [column.decide(expects_points=expects_points, has_lists=delimiter == ",") for column in columns]
         for decision in filter(None, decisions):
             tell(decision)
-        flat = (_with_id(_of_cells(DocumentLine(*row), columns), key) for row in _spooled(spool))
-        yield (line._replace(document=nested(line.document, paths), has_paths=True) for line in flat) if paths else flat
+        yield whole_documents((_of_cells(DocumentLine(*row), columns) for row in _spooled(spool)), key, paths)
+
+
+def whole_documents(
+    rows: Iterable[DocumentLine], key: str | None, paths: dict[str, list[str]]
+) -> Iterator[DocumentLine]:
+    """Make the column `key` of each row its `_id`, and nest the columns of `field_paths`."""
+    flat = (_with_id(row, key) for row in rows)
+    return (line._replace(document=nested(line.document, paths), has_paths=True) for line in flat) if paths else flat
 
 
 def write_documents(documents: Iterable[Document], form: Format, tell: Callable[[str], None]) -> Iterator[bytes]:
@@ -125,10 +135,13 @@ def write_documents(documents: Iterable[Document], form: Format, tell: Callable[
 
 
 @contextmanager
-def document_table(documents: Iterable[Document], tell: Callable[[str], None]) -> Iterator[Table]:
+def document_table(
+    documents: Iterable[Document], tell: Callable[[str], None], *, is_exact: bool = False
+) -> Iterator[Table]:
     """Provide the documents as cells. At the end, `tell` gets what an import with their types would not restore.
 
-    There is a column for each field of any document, so all documents are read first.
+    There is a column for each field of any document, so all documents are read first. `is_exact` says that the file
+    tells null from an empty text, and keeps each name.
     """
     from zkv.files.exported_columns import ExportedColumns, readable
 
@@ -138,9 +151,12 @@ def document_table(documents: Iterable[Document], tell: Callable[[str], None]) -
         for document in remarks.following(documents):
             spool.write(json.dumps(columns.cells(document)).encode() + b"\n")
         types = columns.types()
-        rows = ([readable(row.get(name, ""), kind) for name, kind in types.items()] for row in _spooled(spool))
-        yield Table(types, rows, columns.import_options())
-    for loss in columns.losses():
+        yield Table(
+            types,
+            lambda: ([readable(row.get(name), kind) for name, kind in types.items()] for row in _spooled(spool)),
+            columns.import_options(),
+        )
+    for loss in columns.losses(is_exact=is_exact):
         tell(f"{loss}; --format jsonl keeps it")
     remarks.report(tell)
 
@@ -171,7 +187,7 @@ def _csv_lines(documents: Iterable[Document], form: Format, tell: Callable[[str]
     with document_table(documents, tell) as (types, rows, options):
         if not types:
             return
-        yield from table_lines(types, rows, form)
+        yield from table_lines(types, ([text for text, _ in row] for row in rows()), form)
         tell(f"to restore the types, import the file with: {options}")
 
 
@@ -193,8 +209,9 @@ def _naming_a_wrapper(lines: Iterator[Line], tell: Callable[[str], None]) -> Ite
         tell(f"the file has one object, which is read as one document; {advice}")
 
 
-def _check_titles(unsure: list[str], known: set[str]) -> None:
+def check_titles(unsure: list[str], typing: Typing) -> None:
     """Raise InvalidRequest if the header can be a record, unless an option or a model names one of its cells."""
+    known = {*typing.texts, *(one.column for one in typing.types), *typing.known}
     if unsure and known.isdisjoint(map(str.strip, unsure)):
         what = f"the first row can be a header or a record: {', '.join(unsure)}"
         raise InvalidRequest(what, advice="use --header, or --no-header with --fields NAME,NAME,... for the columns")
@@ -232,7 +249,16 @@ def _columns_of(lines: Iterable[Line], typing: Typing, spool: IO[bytes]) -> tupl
 
 
 def _new_columns(names: list[str], typing: Typing) -> _Columns:
-    """Return the columns that are not in `typing.texts`. Raises InvalidRequest if an option names an unknown one."""
+    """Return the columns that do not stay text."""
+    typed, texts = given_columns(names, typing)
+    return [typed.get(name) or Column(name, typing.mark, typing.nulls) for name in names if name not in texts]
+
+
+def given_columns(names: list[str], typing: Typing) -> tuple[dict[str, TypedColumn], set[str]]:
+    """Return the columns with given types, and the names of those that stay text.
+
+    Raises InvalidRequest if an option names an unknown column.
+    """
     typed = {given.column: TypedColumn(given, typing.mark, typing.nulls) for given in typing.types}
     for name in (*typing.texts, *typed):
         if name not in names:
@@ -242,7 +268,7 @@ def _new_columns(names: list[str], typing: Typing) -> _Columns:
     texts = {*typing.texts, *(name for name, kind in known.items() if kind == TEXT)}
     for name in known.keys() - texts:
         typed[name] = TypedColumn(GivenType(name, known[name], ""), typing.mark, typing.nulls)
-    return [typed.get(name) or Column(name, typing.mark, typing.nulls) for name in names if name not in texts]
+    return typed, texts
 
 
 def _of_cells(line: DocumentLine, columns: _Columns) -> DocumentLine:
@@ -251,13 +277,13 @@ def _of_cells(line: DocumentLine, columns: _Columns) -> DocumentLine:
     return line
 
 
-def _of_json(line: Line) -> DocumentLine:
+def _of_json(line: Line, typing: Typing) -> DocumentLine:
     from zkv.files.extended_json import parse_json
 
     if line.fault:
         return DocumentLine(line.number, {}, line.fault)
     try:
-        document = parse_json(line.value.decode())
+        document = parse_json(line.value.decode(), keeps_digits=typing.keeps_digits)
     except ValueError as error:
         return DocumentLine(line.number, {}, f"no valid document: {error}")
     if not isinstance(document, dict):

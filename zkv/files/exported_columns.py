@@ -2,7 +2,7 @@
 
 import math
 import shlex
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import Any, Final
@@ -24,6 +24,7 @@ _KINDS: Final[dict[type, tuple[str, ...]]] = {  # the types of `--type` that res
     ObjectId: ("objectid",),
 }
 _PRINTED: Final = frozenset((str, int, Int64, float, ObjectId, Decimal128))
+NUMBERS: Final = frozenset(("int", "long", "float", "decimal"))
 _UUID_BYTES: Final = 16
 
 
@@ -34,13 +35,14 @@ class ExportedColumns:
         self.places: dict[str, int] = {}  # of each column
         self._remark = remark
         self._kinds: dict[str, tuple[str, ...]] = {}  # those that restore all values of a column so far
+        self._own_kinds = defaultdict[str, set[str]](set)  # those of a column's cells
         self._with_null: set[str] = set()
         self._counts = Counter[str]()  # of the documents that have the field
         self._documents = 0
         self._last_names: list[str] = []
 
-    def cells(self, document: dict[str, Any]) -> dict[str, str]:
-        """Return the cell of each field."""
+    def cells(self, document: dict[str, Any]) -> dict[str, tuple[str, str]]:
+        """Return the cell of each field, as `Table` has it."""
         self._documents += 1
         fields = without_repeated_names(document, self._remark)
         cells = {name: self._cell(name, value) for name, value in fields.items()}
@@ -50,9 +52,10 @@ class ExportedColumns:
             places = [self.places.setdefault(name, len(self.places)) for name in names]
             if places != sorted(places):
                 self._remark("an import puts the fields in the order of the columns")
-        if not cells.get("_id", "").strip() and not has_content(list(cells.values())):
+        texts = [text for text, _ in cells.values()]
+        if not cells.get("_id", ("",))[0].strip() and not has_content(texts):
             self._remark("an import skips a row whose cells are all empty")
-        if max(map(len, cells.values()), default=0) > FIELD_CHARACTERS_MAX:
+        if max(map(len, texts), default=0) > FIELD_CHARACTERS_MAX:
             self._remark(f"an import rejects a cell of over {FIELD_CHARACTERS_MAX:,} characters")
         return cells
 
@@ -68,44 +71,48 @@ class ExportedColumns:
             words.append(f"--text={name}" if kind == _TEXT else f"--type={name}={kind}")
         return shlex.join(words)
 
-    def losses(self) -> Iterator[str]:
-        """Yield what an import with `import_options` changes in whole columns."""
+    def losses(self, *, is_exact: bool) -> Iterator[str]:
+        """Yield what an import with `import_options` changes in whole columns. See `document_table`."""
         paths = field_paths(list(self.places), lambda _: None)
         for name in self.places:
-            is_text = self._kind(name) == _TEXT
+            is_text = self._kind(name) == _TEXT and not is_exact
             if self._kinds.get(name) == ():
-                yield f"column {name!r} has values of several types, which an import reads as text"
+                yield f"column {name!r} has values of several types, which an import does not restore"
             elif is_text and name in self._with_null:
                 yield f"column {name!r} has nulls, which an import reads as empty text"
             if missing := self._documents - self._counts[name]:
                 filling = "empty text" if is_text else "null"
                 yield f"column {name!r} is missing in {missing:,} documents, to which an import adds {filling}"
-            if name in paths or not _is_title(name):
+            if not is_exact and (name in paths or not _is_title(name)):
                 yield f"column {name!r} has a name that an import does not keep"
 
     def _kind(self, name: str) -> str:
-        return (self._kinds.get(name, ("json",)) or (_TEXT,))[0]
+        if kinds := self._kinds.get(name, ("json",)):
+            return kinds[0]
+        own = self._own_kinds[name]
+        return "long" if own <= {"int", "long"} else "decimal" if own <= NUMBERS else _TEXT
 
-    def _cell(self, name: str, value: Any) -> str:
+    def _cell(self, name: str, value: Any) -> tuple[str, str]:
         if value is None:
             self._with_null.add(name)
-            return ""
+            return "", ""
         kinds = _KINDS.get(type(value)) or _kinds_of(value)
         if (known := self._kinds.setdefault(name, kinds)) != kinds:
             self._kinds[name] = tuple(kind for kind in known if kind in kinds)
+        self._own_kinds[name].add(kinds[0])
         if type(value) in _PRINTED:
-            return str(value)
+            return str(value), kinds[0]
         if isinstance(value, datetime):
-            return value.isoformat(timespec="milliseconds") + "Z"
-        return extended_json(value, self._remark)
+            return value.isoformat(timespec="milliseconds") + "Z", kinds[0]
+        return extended_json(value, self._remark), kinds[0]
 
 
-def readable(cell: str, kind: str) -> str:
+def readable(cell: tuple[str, str] | None, kind: str) -> tuple[str, str]:
     """Return a cell as it is written into a column of this type. Only a column of UUIDs shows them as text."""
-    if kind != "uuid" or not cell:
-        return cell
-    value = parse_json(cell)
-    return str(value.as_uuid() if isinstance(value, Binary) else value)
+    if kind != "uuid" or not cell or not cell[0]:
+        return cell or ("", "")
+    value = parse_json(cell[0])
+    return str(value.as_uuid() if isinstance(value, Binary) else value), kind
 
 
 def _kinds_of(value: object) -> tuple[str, ...]:

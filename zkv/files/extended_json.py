@@ -43,11 +43,21 @@ def extended_json(value: object, remark: Callable[[str], None] = lambda _: None)
     return _NUL_NAME.sub(r'"\\u0024', text) if "\\u0000" in text else text
 
 
-def parse_json(text: str) -> Any:
-    """Decode a value. An object with further fields beside those of a type stays an object. Raises ValueError."""
+class LongFloat(float):
+    """A number of a JSON text that has other digits than its float. A decimal takes them from `text`."""
+
+    text: str
+
+
+def parse_json(text: str, *, keeps_digits: bool = False) -> Any:
+    """Decode a value. An object with further fields beside those of a type stays an object. Raises ValueError.
+
+    With `keeps_digits`, a number can become a LongFloat.
+    """
     text, escapes = _ESCAPED_NAME.subn(r'"\\u0000', text) if "\\u0024" in text else (text, 0)
     try:
-        return json.loads(text, object_hook=_unescaped_or_typed if escapes else _typed)
+        hook = _unescaped_or_typed if escapes else _typed
+        return json.loads(text, object_hook=hook, parse_float=_with_digits if keeps_digits else None)
     except (TypeError, AttributeError, LookupError, ArithmeticError, RecursionError, BSONError) as error:
         raise ValueError(error) from error
 
@@ -58,6 +68,14 @@ def without_repeated_names(fields: Document, remark: Callable[[str], None]) -> D
         return fields
     remark(_REPEATS)
     return {name: value for name, value in fields.items() if type(name) is not Repeated}
+
+
+def _with_digits(text: str) -> float:
+    if repr(number := float(text)) == text:
+        return number
+    long = LongFloat(number)
+    long.text = text
+    return long
 
 
 def _is_typed(fields: Document) -> bool:

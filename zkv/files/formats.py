@@ -40,7 +40,9 @@ It takes values above 1 MiB only as `zkv export` writes them.
 spreadsheet: csv with a byte order mark. An apostrophe and U+2060 stand before text that could become a formula, a
 number or a date, and an import removes them. It has no values above 1 MiB.
 
-xlsx: an Excel workbook with one sheet. Its cells have types, so a spreadsheet shows each text unchanged.
+xlsx: an Excel workbook. Its cells have types, so a spreadsheet shows each text unchanged.
+
+parquet: typed columns for other tools. It needs the extra `parquet`.
 
 jsonl: {{"key": ..., "value": ...}} on each line, or key_base64 and value_base64 for invalid UTF-8. A row with a TTL
 also has "expires". Import also reads an array and, with --key, objects with any fields."""
@@ -74,7 +76,7 @@ def read_lines(source: BinaryIO, form: Format, reading: Reading = _BY_CONTENT) -
     """
     value_bytes_max = limits.VALUE_BYTES_MAX if form in CSV_FORMATS else limits.LARGE_VALUE_BYTES_MAX
     yield from map(
-        partial(_within_limits, value_bytes_max),
+        partial(within_limits, value_bytes_max=value_bytes_max),
         _READERS[form](utf8_source(source, reading.encoding, reading.skipped_lines), reading),
     )
 
@@ -92,7 +94,8 @@ def write_long_row(form: Format, key: bytes, parts: Iterable[bytes]) -> Iterator
     return _LONG_WRITERS[form](key, parts)
 
 
-def _within_limits(value_bytes_max: int, line: Line) -> Line:
+def within_limits(line: Line, value_bytes_max: int = limits.LARGE_VALUE_BYTES_MAX) -> Line:
+    """Return the line, with a fault if its key is empty, or if its key or value is too long."""
     key, value = line.key, line.value
     if line.fault:
         return line

@@ -5,9 +5,13 @@ tells a guard from an apostrophe in the data.
 """
 
 import re
+from collections.abc import Iterable, Iterator
 from typing import Final
 
+from zkv.errors import InvalidRequest
+
 GUARD: Final = "'\u2060"
+_GUARD_BYTES: Final = GUARD.encode()
 BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"  # without it, Excel reads the file in a legacy encoding
 # In many languages a spreadsheet divides a line at semicolons. It then does not see our quotes, also around line ends.
 _CELL_START: Final = r"(?:\A|(?<=[;\r\n]))"
@@ -40,6 +44,18 @@ def guarded_value(text: str) -> str:
 def guarded(text: str) -> str:
     """Return the text of a cell with a guard wherever a formula could begin. A negative number gets none."""
     return text if _NEGATIVE_NUMBER.fullmatch(text) else _UNSAFE.sub(GUARD, text)
+
+
+def without_need_of_guards(lines: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the lines of a file for spreadsheets while all programs read them alike. Raises InvalidRequest."""
+    for line in lines:
+        if _GUARD_BYTES in line:
+            cell = re.split('[,"\r\n]', line.partition(_GUARD_BYTES)[2].decode(errors="replace"))[0]
+            raise InvalidRequest(
+                f"a spreadsheet would convert or run the cell {cell[:40]!r} of a csv file",
+                advice="use --format csv for exact texts; for a spreadsheet, an xlsx file or --format spreadsheet",
+            )
+        yield line
 
 
 def escaped(text: str) -> str:

@@ -59,7 +59,8 @@ class TypedColumn:
         self._read = _READERS[given.kind]
         self._nulls = {"", *map(str.strip, nulls)}
         self._notations: list[str] = [given.form]  # those that all cells so far can have
-        if self._read is _number:
+        self.has_numbers = self._read is _number
+        if self.has_numbers:
             self._notations = [one for one in Mark if mark in (None, one)]
         elif given.kind == "date" and not given.form:
             self._notations = list(ORDERS)
@@ -93,9 +94,9 @@ class TypedColumn:
         self._has_commas |= "," in text
         if not self._first[0]:
             self._first = text, cell
-        if self._read is _number and _NOT_FINITE.fullmatch(text):
+        if self.has_numbers and _NOT_FINITE.fullmatch(text):
             self._not_finite = self._not_finite or cell
-        elif self._read is _number:
+        elif self.has_numbers:
             self._check_currency(split_amount(text).currency, cell)
 
     def _check_currency(self, currency: str, cell: str) -> None:
@@ -181,7 +182,7 @@ def _object_id(text: str, _: str) -> object:
 def _json(text: str, _: str) -> object:
     from zkv.files.extended_json import parse_json
 
-    return parse_json(text)
+    return parse_json(text, keeps_digits=True)
 
 
 def _stored(kind: str, value: object) -> object:

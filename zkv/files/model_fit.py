@@ -2,17 +2,20 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from copy import deepcopy
 from datetime import date, datetime, time
+from decimal import Decimal
 from functools import lru_cache
 from typing import Any, Final
 from uuid import UUID, uuid4
 
-from bson import UUID_SUBTYPE, Binary, Decimal128, ObjectId
+from bson import UUID_SUBTYPE, Binary, Decimal128, Int64, ObjectId
 from bson.errors import InvalidId
 
 from zkv.documents.store.catalogue.outlines import FieldOutline, Outline
 from zkv.files.documents import TEXT, Document, DocumentLine
-from zkv.files.extended_json import extended_json
+from zkv.files.extended_json import LongFloat, extended_json
+from zkv.files.stored_forms import NeedsModel, stored_form
 
 _ADVICE: Final = (
     "the import has compared the documents with the collection's model; if the model has changed, run `zkv migrate`;"
@@ -42,10 +45,15 @@ class _Misfit(Exception):
 
 
 class ModelFit:
-    """The models of one collection. A cell with a text of `empty` has no value; a JSON file has no such texts."""
+    """The models of one collection.
 
-    def __init__(self, outlines: Sequence[Outline], empty: Sequence[str]) -> None:
-        self._outlines, self._empty = outlines, frozenset(empty)
+    A cell with null or a text of `empty` has no value. `empty` is None for a JSON file, which has no cells. With
+    `has_code`, the models decide afterwards, so a value that does not fit stays as it is, and no id is generated.
+    """
+
+    def __init__(self, outlines: Sequence[Outline], empty: Sequence[str] | None, *, has_code: bool = False) -> None:
+        self._outlines, self._empty, self._has_cells = outlines, frozenset(empty or ()), empty is not None
+        self._has_code = has_code
         self._declared = {"_id", *(field.name for one in outlines for field in one.fields)}
         self._undeclared: set[str] = set()
         self._has_misfit = False
@@ -54,8 +62,13 @@ class ModelFit:
         """Yield what the user should know after the last document."""
         if names := ", ".join(sorted(self._undeclared)[:_SHOWN_FIELDS_MAX]):
             yield f"the app does not read these fields, which its model lacks: {names}"
-        if self._has_misfit:
+        if self._has_misfit and not self._has_code:
             yield _ADVICE
+
+    @property
+    def needs_digits(self) -> bool:
+        """Whether a number can become a decimal, which must then not pass through a float."""
+        return any('"decimal"' in one.encoded() for one in self._outlines)
 
     def column_types(self, key: str | None) -> dict[str, str]:
         """Return the type of each column on which the models agree. The column `key` becomes the `_id`."""
@@ -97,43 +110,72 @@ class ModelFit:
         document = _with_stored_names(document, outline.fields, "")
         id = next((one for one in outline.fields if one.name == "_id"), None)
         if id is not None and self._is_empty(document.get("_id")):
-            if id.types and id.types not in _NEW_IDS and "objectid" not in id.types:
+            if self._has_code:
+                document.pop("_id", None)
+            elif id.types and id.types not in _NEW_IDS and "objectid" not in id.types:
                 raise _Misfit(f"it lacks `{(*id.other_names, '_id')[0]}`, and no id of that type can be generated")
-            document["_id"] = _NEW_IDS.get(id.types, ObjectId)()
-        unknown = document.keys() - {"_id", *(one.name for one in outline.fields)}
-        if unknown and outline.forbids_other_fields:
-            raise _Misfit(f"the model forbids the field `{min(unknown)}`")
-        return self._object(document, outline.fields, "", (_ALL_LEVELS if has_paths else 1) if self._empty else 0)
+            else:
+                document["_id"] = _NEW_IDS.get(id.types, ObjectId)()
+        return self._object(document, outline, "", (_ALL_LEVELS if has_paths else 1) if self._has_cells else 0)
 
-    def _object(self, document: Document, fields: Sequence[FieldOutline], parent: str, cell_levels: int) -> Document:
+    def _object(self, document: Document, model: Outline | FieldOutline, parent: str, cell_levels: int) -> Document:
         """The values of the first `cell_levels` are cells. Deeper ones are JSON, in which an empty text is a text."""
-        for field in fields:
+        if model.forbids_other_fields and not self._has_code:
+            known = {*(one.name for one in model.fields), *(() if parent else ("_id",))}
+            if unknown := document.keys() - known:
+                raise _Misfit(f"the model forbids the field `{parent}{min(unknown)}`")
+        for field in model.fields:
             name, path = field.name, parent + field.name
             if cell_levels > 0 and name in document and self._is_empty(document[name]):
                 _fill_empty_cell(document, field)
-            if name not in document:
-                if field.is_required:
-                    raise _Misfit(f"it lacks `{path}`, which has no plain default")
-                continue
-            document[name] = self._value(document[name], field, path, cell_levels - 1)
+            if name in document:
+                document[name] = self._value(document[name], field, path, cell_levels - 1)
+            elif field.is_required and not self._has_code:
+                raise _Misfit(f"it lacks `{path}`, which has no plain default")
         return document
 
     def _value(self, given: Any, field: FieldOutline, path: str, cell_levels: int = 0) -> Any:
-        value = _converted(given, field.types)
-        if reason := _misfit(value, field):
-            raise _Misfit(f"`{path}` is {extended_json(value)[:_SHOWN_CHARACTERS_MAX]}, not {reason}")
-        if field.positions and isinstance(value, list):
-            if len(value) != len(field.positions):
-                raise _Misfit(f"`{path}` has {len(value)} items, not {len(field.positions)}")
-            return [self._value(value[at], one, f"{path}.{at}") for at, one in enumerate(field.positions)]
-        if field.items is not None and isinstance(value, list):
-            return [self._value(item, field.items, f"{path}.{at}") for at, item in enumerate(value)]
-        if field.entries is not None and isinstance(value, dict):
-            return {key: self._value(entry, field.entries, f"{path}.{key}") for key, entry in value.items()}
-        if field.fields and isinstance(value, dict):
-            named = _with_stored_names(value, field.fields, f"{path}.")
-            return self._object(named, field.fields, f"{path}.", cell_levels)
-        return value
+        if given is None and field.allows_none:
+            return None
+        try:
+            value = _checked(given, field, path)
+            if field.alternatives:
+                return self._of_union(value, field, path, cell_levels)
+        except _Misfit:
+            if self._has_code:
+                return given
+            raise
+        if isinstance(value, list):
+            return self._items(value, field, path)
+        if not isinstance(value, dict):
+            return value
+        if field.fields:
+            return self._object(_with_stored_names(value, field.fields, f"{path}."), field, f"{path}.", cell_levels)
+        if field.keys is not None:
+            for key in value:
+                self._value(key, field.keys, f"{path}.{key}")
+        entries = field.entries
+        return {key: self._value(one, entries, f"{path}.{key}") for key, one in value.items()} if entries else value
+
+    def _items(self, items: list[Any], field: FieldOutline, path: str) -> list[Any]:
+        if field.positions:
+            if len(items) != len(field.positions):
+                raise _Misfit(f"`{path}` has {len(items)} items, not {len(field.positions)}")
+            return [self._value(items[at], one, f"{path}.{at}") for at, one in enumerate(field.positions)]
+        each = field.items
+        return [self._value(item, each, f"{path}.{at}") for at, item in enumerate(items)] if each else items
+
+    def _of_union(self, value: Any, field: FieldOutline, path: str, cell_levels: int) -> Any:
+        """An alternative that takes the value as it is comes before one that converts it."""
+        strict, fitting, reasons = ModelFit((), tuple(self._empty)) if self._has_code else self, [], []
+        for one in field.alternatives:
+            try:
+                fitting.append(strict._value(deepcopy(value), one, path, cell_levels))
+            except _Misfit as misfit:
+                reasons.append(str(misfit))
+        if not fitting:
+            raise _Misfit("; and ".join(dict.fromkeys(reasons)))
+        return value if value in fitting else fitting[0]
 
     def _is_empty(self, value: object) -> bool:
         return value is None or (isinstance(value, str) and value in self._empty)
@@ -177,15 +219,31 @@ def _letters(name: str) -> str:
 
 def _fill_empty_cell(document: Document, field: FieldOutline) -> None:
     """An empty cell means None if the field allows that, else an empty text, and else the default."""
-    if field.types and field.allows_none:
+    if not (field.types or field.class_name or field.alternatives):
+        return
+    is_text = "text" in field.types and field.class_name in ("", "SecretStr") and document[field.name] is not None
+    if field.allows_none:
         document[field.name] = None
-    elif field.types and ("text" not in field.types or (field.choices and "" not in field.choices)):
+    elif not is_text or (field.choices and "" not in field.choices):
         del document[field.name]
+
+
+def _checked(given: Any, field: FieldOutline, path: str) -> Any:
+    """Return a value in its stored form, without a look at its parts. Raises _Misfit."""
+    value = _converted(given, field.types)
+    if not (reason := _misfit(value, field)):
+        try:
+            return stored_form(field.class_name, value) if field.class_name else value
+        except NeedsModel:
+            raise _Misfit(f"only its code can check this {field.class_name} in `{path}`; use --module") from None
+        except ValueError, OverflowError:
+            reason = f"a valid {field.class_name}"
+    raise _Misfit(f"`{path}` is {extended_json(value)[:_SHOWN_CHARACTERS_MAX]}, not {reason}")
 
 
 def _misfit(value: Any, field: FieldOutline) -> str:
     """Say what the value should be, or return "" if it fits."""
-    if not field.types or (value is None and field.allows_none):
+    if not field.types:
         return ""
     if field.choices:
         return "" if value in field.choices else f"one of {', '.join(map(repr, field.choices))}"
@@ -193,25 +251,38 @@ def _misfit(value: Any, field: FieldOutline) -> str:
 
 
 def _converted(value: Any, types: tuple[str, ...]) -> Any:
-    """Return a value of another type as one of these, if it is their text or a whole number such as 12.0."""
+    """Return a value of another type as one of these, if it is their text or an equal number."""
+    if type(value) in (int, Int64, float, LongFloat) and "decimal" in types:
+        own = "float" if isinstance(value, float) else "int"
+        value = value if own in types else value.text if isinstance(value, LongFloat) else str(value)
+        types = types if own in types else ("decimal",)
     if any(_has_type(value, kind) for kind in types):
         return value
     for kind in types:
         with suppress(ValueError, ArithmeticError, InvalidId):
             if isinstance(value, str) and kind in _FROM_TEXT:
                 return _FROM_TEXT[kind](value)
-            if isinstance(value, float) and kind == "int" and value.is_integer():
-                return int(value)
+            if isinstance(value, Decimal128) and kind == "float":
+                return float(value.to_decimal())
+            if isinstance(value, float | Decimal128) and kind == "int":
+                return _whole_number(value)
     return value
+
+
+def _whole_number(value: float | Decimal128) -> int:
+    number = Decimal(value.text if isinstance(value, LongFloat) else str(value))
+    if abs(number) >= 2**63 or number != int(number):
+        raise ValueError(value)
+    return int(number)
 
 
 def _has_type(value: Any, kind: str) -> bool:
     if isinstance(value, bool):
         return kind == "bool"
     if isinstance(value, int):
-        return kind in ("int", "float", "decimal") and -(2**63) <= value < 2**63
+        return kind in ("int", "float") and -(2**63) <= value < 2**63
     if isinstance(value, float | Decimal128):
-        return kind in ("float", "decimal")
+        return kind == ("float" if isinstance(value, float) else "decimal")
     if isinstance(value, datetime):
         return kind == "date" or (kind == "day" and value.time() == time())
     if isinstance(value, Binary):

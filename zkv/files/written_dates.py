@@ -9,11 +9,11 @@ ORDERS: Final = ("dmy", "mdy")
 _NAMES: Final = "january february march april may june july august september october november december"
 _MONTHS: Final = {name[:end]: at for at, name in enumerate(_NAMES.split(), 1) for end in (3, 4, None)}
 _PART: Final = r"([0-9]+|[a-z]+)(?:st|nd|rd|th)?"
-_WRITTEN: Final = re.compile(
-    rf"{_PART}[-/., ]+{_PART}[-/., ]+([0-9]+)\.?"
-    r"(?:[t, ]+(?P<hour>[0-9]{1,2})(?P<rest>:[0-9]{2}(?::[0-9]{2}(?:[.,][0-9]+)?)?)"
-    r" ?(?P<half>am|pm)? ?(?:z|utc|gmt)?(?P<offset>[-+][0-9:]+)?)?"
+_TIME: Final = re.compile(
+    r"(?P<hour>[0-9]{1,2})(?P<rest>:[0-9]{2}(?::[0-9]{2}(?:[.,][0-9]+)?)?)"
+    r" ?(?P<half>am|pm)? ?(?P<utc>z|utc|gmt)?(?P<offset>[-+][0-9:]+)?"
 )
+_WRITTEN: Final = re.compile(rf"{_PART}[-/., ]+{_PART}[-/., ]+([0-9]+)\.?(?:[t, ]+{_TIME.pattern})?")
 _COMPACT: Final = re.compile(r"(?:19|20)[0-9]{6}(?:T.+)?")  # with other centuries, 01021203 would be a date
 _FIRST_YEAR: Final = re.compile(r"@([1-9][0-9]{3})\Z")
 
@@ -27,6 +27,14 @@ def read_date(text: str, form: str) -> datetime:
     text = " ".join(text.split())
     found = _in_order(text, form) if form in ORDERS else _in_format(text, form)
     return found.astimezone(UTC) if found.tzinfo else found.replace(tzinfo=UTC)
+
+
+def read_time(text: str) -> time:
+    """Return a time of day, such as 9:30 or 2:30 PM. Raises ValueError."""
+    found = _TIME.fullmatch(" ".join(text.lower().split()))
+    if found is None:
+        raise ValueError(text)
+    return _time(found)
 
 
 def is_date_form(form: str) -> bool:
@@ -84,4 +92,5 @@ def _time(found: re.Match[str]) -> time:
         if not 1 <= hour <= 12:
             raise ValueError("no hour of a half day")
         hour = hour % 12 + (12 if found["half"] == "pm" else 0)
-    return time.fromisoformat(f"{hour:02}{found['rest'] or ''}{found['offset'] or ''}")
+    zone = found["offset"] or ("Z" if found["utc"] else "")
+    return time.fromisoformat(f"{hour:02}{found['rest'] or ''}{zone}")

@@ -1,8 +1,8 @@
 """`zkv export`: write the rows of a table, the documents of a collection, or the keys of Redis to a file."""
 
 import time
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import closing
+from collections.abc import Iterable, Iterator
+from contextlib import closing, suppress
 from functools import partial
 from typing import Annotated, BinaryIO, NamedTuple
 
@@ -12,8 +12,9 @@ import zkv
 from zkv import limits
 from zkv.cli import options as o
 from zkv.cli.file_progress import counted, progress, writing, writing_with_seeks
+from zkv.cli.files.file_kinds import FileFormat, format_to_write
 from zkv.cli.files.import_documents import TenantOption, collection_of, require_documents_for
-from zkv.cli.files.import_rows import TIMEOUT_S, FileFormat, is_workbook, row_format
+from zkv.cli.files.import_rows import TIMEOUT_S
 from zkv.cli.render import note
 from zkv.client.future import ResultFuture
 from zkv.core.client.request import READ, WITH_TTL, KeyRequest
@@ -25,9 +26,9 @@ from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shard.large_values.rows import value_of
 from zkv.errors import ConditionFailed, InvalidRequest
-from zkv.files.documents import Document, document_table, write_documents
+from zkv.files.documents import TEXT, Document, Table, document_table, write_documents
 from zkv.files.formats import Format, write_long_row, write_row
-from zkv.files.formula_guards import BYTE_ORDER_MARK
+from zkv.files.formula_guards import BYTE_ORDER_MARK, without_need_of_guards
 from zkv.files.json_file import write_jsonl, write_long_jsonl
 
 _BATCH = 1_000
@@ -46,7 +47,7 @@ def export_rows(
         typer.Option(
             "--format",
             "-f",
-            help="Format; default: by the file's name (*.csv: spreadsheet), or else tsv, jsonl for documents.",
+            help="Format; default: by the ending of the name, or without one tsv, jsonl for documents.",
         ),
     ] = None,
     prefix: Annotated[str | None, typer.Option(help="Export only keys with this prefix.", metavar="TEXT")] = None,
@@ -65,70 +66,101 @@ def export_rows(
 
     Hash tables have no defined order. An existing file is replaced only after a complete export.
 
+    A file named *.csv needs --format csv or --format spreadsheet if a spreadsheet would convert or run a cell.
+
     The format rdb has all Redis databases and functions. Redis 7.2 or later and Valkey load it. If a key needs a
     later server, as a hash with a TTL of a field does, the command names the key and the servers.
 
     Example: zkv export --table names | sort > names.tsv
     Example (documents): zkv export people.jsonl --documents shop.people
     Example (for a spreadsheet): zkv export people.xlsx --documents shop.people
+    Example (for other tools): zkv export people.parquet --documents shop.people
     Example (for Redis): zkv export dump.rdb
     """
     require_documents_for(tenant, documents)
-    chosen = row_format(path, form, documents)
-    if without_ttls and (chosen is None or documents is not None):
+    chosen = format_to_write(path, form, has_documents=documents is not None)
+    if without_ttls and (chosen is FileFormat.rdb or documents is not None):
         raise InvalidRequest("--without-ttls applies to the rows of a table", advice="leave it out")
-    if chosen is None:
+    if chosen is FileFormat.rdb:
         if (prefix, table, documents) != (None, o.TABLE, None):
             raise InvalidRequest("an RDB file excludes --table, --prefix and --documents", advice="leave them out")
         _export_rdb(path, address, timeout)
         return
-    if form is None and chosen is Format.csv:
-        chosen = Format.spreadsheet
+    output = _Output(path, chosen, is_for_any_reader=form is None and chosen is FileFormat.csv)
     if documents is not None:
         if (prefix, table) != (None, o.TABLE):
             raise InvalidRequest("--documents excludes --table and --prefix", advice="leave them out")
-        _export_documents(path, None if is_workbook(path, form) else chosen, documents, tenant, address, timeout)
+        _export_documents(output, documents, tenant, address, timeout)
         return
     key_prefix = None if prefix is None else o.argument_bytes(prefix)
     with o.connected(address, timeout) as client:
-        rows = _rows(client, table, key_prefix, with_ttls=not without_ttls)
+        found = _rows(client, table, key_prefix, with_ttls=not without_ttls)
         with writing(path) as target, progress("rows exported", None, None) as report:
-            rows = counted(rows if chosen is Format.jsonl else map(_permanent, rows), report)
-            if is_workbook(path, form):
-                from zkv.files.workbooks import text_cells, write_workbook
-
-                write_workbook(target, None, (text_cells(one.key, one.value) for one in rows))
+            rows = counted(found if chosen is FileFormat.jsonl else map(_permanent, found), report)
+            if (text := output.text_format) is None:
+                output.write_table(
+                    target, Table({"key": TEXT, "value": TEXT}, lambda: map(_cells, rows)), has_pairs=True
+                )
             else:
-                target.write(BYTE_ORDER_MARK if chosen is Format.spreadsheet else b"")
-                target.writelines(_lines(client, table, chosen, rows))
+                target.write(BYTE_ORDER_MARK if text is Format.spreadsheet else b"")
+                output.write_lines(target, _lines(client, table, text, rows))
             target.flush()
 
 
-def _export_documents(
-    path: str, form: Format | None, namespace: str, tenant: str | None, address: str, timeout_s: float
-) -> None:
-    """Without a `form`, the file is a workbook."""
-    name, collection = collection_of(namespace, tenant, address, timeout_s)
+class _Output(NamedTuple):
+    """The file of an export. `is_for_any_reader` says that only its name makes it csv."""
+
+    path: str
+    form: FileFormat
+    is_for_any_reader: bool
+
+    @property
+    def text_format(self) -> Format | None:
+        """The format of the lines, or None for a file with typed cells."""
+        if self.form in (FileFormat.xlsx, FileFormat.parquet):
+            return None
+        return Format.spreadsheet if self.is_for_any_reader else Format(self.form)
+
+    def write_documents(self, target: BinaryIO, documents: Iterable[Document], tell: Callable[[str], None]) -> None:
+        if self.text_format is not None:
+            self.write_lines(target, write_documents(documents, self.text_format, tell))
+            return
+        with document_table(documents, tell, is_exact=self.form is FileFormat.parquet) as table:
+            self.write_table(target, table)
+
+    def write_lines(self, target: BinaryIO, lines: Iterable[bytes]) -> None:
+        target.writelines(without_need_of_guards(lines) if self.is_for_any_reader else lines)
+
+    def write_table(self, target: BinaryIO, table: Table, *, has_pairs: bool = False) -> None:
+        if self.form is FileFormat.xlsx:
+            from zkv.files.workbooks.writing import write_workbook
+
+            write_workbook(target, table, has_pairs=has_pairs)
+        else:
+            from zkv.files.parquet import write_parquet
+
+            write_parquet(target, table)
+
+
+def _export_documents(output: _Output, namespace: str, tenant: str | None, address: str, timeout_s: float) -> None:
     notes: list[str] = []
     with o.connected(address, timeout_s) as client:
+        name, collection = collection_of(namespace, tenant, lambda: client)
         if collection not in client.documents(name).list_collection_names():
             raise InvalidRequest(f"there is no collection {namespace!r}", advice="check its name")
-        with writing(path) as target, progress("documents exported", None, None) as report:
-            documents = counted(_exact_documents(client, name, collection), report)
-            if form is None:
-                _write_sheet(target, documents, notes.append)
-            else:
-                target.writelines(write_documents(documents, form, notes.append))
+        with writing(output.path) as target, progress("documents exported", None, None) as report:
+            output.write_documents(target, counted(_exact_documents(client, name, collection), report), notes.append)
             target.flush()
-    for text in notes:
-        note(f"zkv: {text}")
+    for remark in notes:
+        note(f"zkv: {remark}")
 
 
-def _write_sheet(target: BinaryIO, documents: Iterable[Document], tell: Callable[[str], None]) -> None:
-    from zkv.files.workbooks import write_workbook
-
-    with document_table(documents, tell) as cells:
-        write_workbook(target, cells.types, cells.rows)
+def _cells(row: _Row) -> list[tuple[str, str]]:
+    """Return the cells of a key and its value. Raises InvalidRequest unless both are text."""
+    with suppress(UnicodeDecodeError):
+        if isinstance(row.value, bytes):
+            return [(row.key.decode(), TEXT), (row.value.decode(), TEXT)]
+    raise InvalidRequest(f"the row {row.key[:80]!r} is no text that fits into a cell", advice="use --format jsonl")
 
 
 def _exact_documents(client: zkv.Client, database: str, collection: str) -> Iterator[Document]:

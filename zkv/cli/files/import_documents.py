@@ -1,8 +1,7 @@
 """`zkv import --documents`: insert the documents of a file, and report the lines that were refused."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from functools import cache
 from itertools import islice
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -16,59 +15,28 @@ from zkv.errors import InvalidRequest, NoSuchTable, ZkvError
 from zkv.files.documents import DocumentLine
 
 if TYPE_CHECKING:  # bson is loaded at the first use
-    from zkv.files.model_fit import ModelFit
+    from zkv.cli.files.import_models import Target
+    from zkv.client.client import Client
 
 _BATCH: Final = 1_000
 _DRY_RUN_ROWS: Final = 10
 _ERRORS_SHOWN: Final = 100
-_STRAY_ID: Final = (
-    "it has `id`, which the collection's first document lacks; if that is the key, use --key id, or run `zkv migrate`"
-    " so that the cluster learns the app's model; if it is an ordinary field, use --raw"
-)
 TenantOption = Annotated[
     str | None, typer.Option("--tenant", metavar="NAME", help="With --documents APP.COLLECTION: that of this tenant.")
 ]
 
 
-def collection_of(documents: str, tenant: str | None, address: str, timeout_s: float) -> tuple[str, str]:
+def collection_of(documents: str, tenant: str | None, client: "Callable[[], Client]") -> tuple[str, str]:
     """Return the database and the collection that `--documents` and `--tenant` mean. Raises InvalidRequest."""
 
     def exists(app: str, name: str) -> bool:
-        with o.connected(address, timeout_s) as client, suppress(NoSuchTable):
-            return client.get(tenants.row_key(app, name), table=apps.TABLE) is not None
+        with suppress(NoSuchTable):
+            return client().get(tenants.row_key(app, name), table=apps.TABLE) is not None
         return False
 
     found = tenant_spellings.split(documents, tenant)
     tenant_spellings.require_one_tenant(documents, exists)
     return found
-
-
-def model_fit(target: tuple[str, str], empty: Sequence[str], address: str, timeout_s: float) -> "ModelFit | None":
-    """Return what compares documents with the models of a collection, or None if the cluster knows of none."""
-    from zkv.client.documents.blocking import new_store, run
-    from zkv.documents.store.index_builds.templates import read_outlines
-    from zkv.documents.store.layout.collection import Namespace
-    from zkv.files.model_fit import ModelFit
-
-    with o.connected(address, timeout_s) as client:
-        outlines = run(client.ask, read_outlines(new_store()._state, Namespace(*target)))
-    return ModelFit(outlines, empty) if outlines else None
-
-
-def without_stray_ids(
-    lines: Iterable[DocumentLine], target: tuple[str, str], address: str, timeout_s: float
-) -> Iterator[DocumentLine]:
-    """Reject each `id` that can be the key of a model which the cluster does not know. No model stores that field."""
-
-    @cache
-    def is_new_field() -> bool:
-        with o.connected(address, timeout_s) as client:
-            first = client.documents(target[0])[target[1]].find_one({}, {"id": 1})
-        return first is not None and "id" not in first
-
-    for line in lines:
-        is_stray = "id" in line.document and "_id" not in line.document and not line.fault and is_new_field()
-        yield DocumentLine(line.number, {}, _STRAY_ID) if is_stray else line
 
 
 def require_documents_for(tenant: str | None, documents: str | None) -> None:
@@ -77,16 +45,8 @@ def require_documents_for(tenant: str | None, documents: str | None) -> None:
         raise InvalidRequest("--tenant needs --documents APP.COLLECTION", advice="plain tables belong to no tenant")
 
 
-def import_documents(
-    lines: Iterable[DocumentLine],
-    target: tuple[str, str],
-    address: str,
-    timeout_s: float,
-    *,
-    as_json: bool,
-    dry_run: bool,
-) -> None:
-    """Insert the documents in batches into `target`, a database and collection, and print how many are stored.
+def import_documents(lines: Iterable[DocumentLine], target: "Target", *, as_json: bool, dry_run: bool) -> None:
+    """Insert the documents in batches, and print how many are stored.
 
     Refused documents are reported with their line numbers. If a line was refused, or after Ctrl-C, this raises
     typer.Exit with an error code. With `dry_run`, it only prints the first documents.
@@ -95,19 +55,19 @@ def import_documents(
         _show(islice(lines, _DRY_RUN_ROWS))
         return
     from zkv.client.documents.blocking import new_store, run
-    from zkv.documents.store.layout.collection import Namespace
 
-    stored = 0
+    client, stored = target.client(), 0
     errors: list[tuple[int, str]] = []
     unread, store = iter(lines), new_store().keeping_timestamps()
     interruption = InterruptFlag()
     try:
-        with o.connected(address, timeout_s) as client, interruption:
+        target.prepare()
+        with interruption:
             while not interruption.is_set and (batch := list(islice(unread, _BATCH))):
                 errors += [(line.number, line.fault) for line in batch if line.fault]
                 valid = [line for line in batch if not line.fault]
                 documents = [line.document for line in valid]
-                answer = run(client.ask, store.insert(Namespace(*target), documents, ordered=False))
+                answer = run(client.ask, store.insert(target.namespace, documents, ordered=False))
                 stored += answer["n"]
                 errors += [(valid[one["index"]].number, one["errmsg"]) for one in answer.get("writeErrors", ())]
     except ZkvError:

@@ -1,54 +1,40 @@
 """`zkv import`: copy many rows from a file to a table or a collection."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
-from enum import StrEnum
 from itertools import islice
-from pathlib import Path
-from typing import Annotated, BinaryIO, NamedTuple
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from zkv.cli import options as o
 from zkv.cli.file_progress import counted, progress
-from zkv.cli.files.import_documents import (
-    TenantOption,
-    collection_of,
-    import_documents,
-    model_fit,
-    require_documents_for,
-    without_stray_ids,
-)
+from zkv.cli.files.file_kinds import FileFormat, format_to_read
+from zkv.cli.files.import_documents import TenantOption, import_documents, require_documents_for
 from zkv.cli.files.import_server import import_from
+from zkv.cli.files.input_file import InputFile
 from zkv.cli.interrupts import InterruptFlag
-from zkv.cli.render import data_input, data_output, note, print_json
+from zkv.cli.render import data_output, note, print_json
 from zkv.client.callback_client import CallbackClient
-from zkv.errors import InvalidRequest, ZkvError
+from zkv.errors import InvalidRequest
 from zkv.files.column_types import Mark
-from zkv.files.documents import Typing, read_documents
-from zkv.files.formats import CSV_FORMATS, Format, Reading, format_of, read_lines, write_row, write_tsv
+from zkv.files.documents import Typing
+from zkv.files.formats import Format, Reading, write_row, write_tsv
 from zkv.files.given_types import given_types
 from zkv.files.loader import Loader
 from zkv.files.polled_input import polled
 from zkv.moving.move import Options
 
+if TYPE_CHECKING:  # bson is loaded at the first use
+    from zkv.cli.files.import_models import Target
+
 _ERRORS_SHOWN = 100
 _DRY_RUN_ROWS = 10
-_NO_TYPES = Typing()
 TIMEOUT_S = 30.0
 
 
-class FileFormat(StrEnum):
-    """The formats of rows, `xlsx` for a workbook, and `rdb` for the databases of the Redis gateway."""
-
-    tsv = "tsv"
-    csv = "csv"
-    spreadsheet = "spreadsheet"
-    xlsx = "xlsx"
-    jsonl = "jsonl"
-    rdb = "rdb"
-
-
+FormatOption = Annotated[
+    FileFormat | None,
+    typer.Option("--format", "-f", help="Format; default: by the name of the file, or else tsv, jsonl for documents."),
+]
 KeyOption = Annotated[
     str | None,
     typer.Option(help="Column or field of the key. The others become a JSON object as the value.", metavar="NAME"),
@@ -115,37 +101,17 @@ SkipOption = Annotated[
 RawOption = Annotated[
     bool, typer.Option("--raw", help="With --documents: ignore the collection's model, and store what the file has.")
 ]
-
-
-def is_workbook(path: str, form: FileFormat | None) -> bool:
-    """Whether `--format`, or else the file's name, means xlsx."""
-    return form is FileFormat.xlsx or (form is None and path.lower().endswith(".xlsx"))
-
-
-def row_format(path: str, form: FileFormat | None, documents: str | None) -> Format | None:
-    """Return the format from `--format`, or else from the file's name. None means an RDB file.
-
-    An unknown suffix means tsv, or jsonl if `documents` names a collection. A workbook is read as csv.
-    """
-    if is_workbook(path, form):
-        return Format.csv
-    if form is None:
-        return (
-            None
-            if path.lower().endswith(".rdb")
-            else format_of(path, Format.tsv if documents is None else Format.jsonl)
-        )
-    return None if form is FileFormat.rdb else Format(form)
+ModuleOption = Annotated[
+    str | None,
+    typer.Option(metavar="MODULE[:APP]", help="With --documents: the model in this module validates each line."),
+]
+SheetOption = Annotated[str | None, typer.Option(metavar="NAME", help="The sheet of an xlsx file that has several.")]
 
 
 def import_rows(
+    context: typer.Context,
     path: Annotated[str, typer.Argument(metavar="[FILE]", help="Input file; default: stdin (`-`).")] = "-",
-    form: Annotated[
-        FileFormat | None,
-        typer.Option(
-            "--format", "-f", help="Format; default: by the name of the file, or else tsv, jsonl for documents."
-        ),
-    ] = None,
+    form: FormatOption = None,
     table: o.TableOption = o.TABLE,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = TIMEOUT_S,
@@ -174,6 +140,8 @@ def import_rows(
     tenant: TenantOption = None,
     skip_lines: SkipOption = 0,
     raw: RawOption = False,
+    module: ModuleOption = None,
+    sheet: SheetOption = None,
 ) -> None:
     """Write the rows of a file to a table or a collection, or copy the data of another database.
 
@@ -186,6 +154,7 @@ def import_rows(
     Example: zkv import names.tsv --table names
     Example (from Excel): zkv import users.xlsx --key email --dry-run
     Example (documents): zkv import people.csv --documents shop.people
+    Example (with validators): zkv import users.csv --documents shop.users --module shop
     Example (a tenant): zkv import contacts.csv --documents crm.contacts --tenant acme.com
     Example (MongoDB): zkv import --from mongodb://127.0.0.1:27018/shop --follow --verify
     Example (Redis): zkv import --from redis://127.0.0.1:6380 --follow --verify
@@ -193,12 +162,13 @@ def import_rows(
     """
     require_documents_for(tenant, documents)
     names = None if fields is None else tuple(name.strip() for name in fields.split(","))
-    if documents is None and (raw or (names is not None and key is None)):
-        needs = "--raw needs --documents" if raw else "--fields needs --documents or --key"
-        raise InvalidRequest(needs, advice="add it" if raw else "add one of them")
+    _check_needs(documents, key, fields, module, is_raw=raw)
     reading = Reading(encoding, delimiter, header, key, records, names, skip_lines)
+    file = InputFile(path, format_to_read(path, form, has_documents=documents is not None), reading, sheet)
     typing = Typing(decimal, tuple(text or ()), tuple(null or ()), given_types(types or (), text or ()))
-    if typing != Typing() and (documents is None or row_format(path, form, documents) in (None, Format.jsonl)):
+    if sheet is not None and file.form is not FileFormat.xlsx:
+        raise InvalidRequest("--sheet applies to xlsx files", advice="leave it out, or add --format xlsx")
+    if typing != Typing() and (documents is None or not file.has_columns):
         what = "--type, --null, --decimal and --text apply to csv files with --documents"
         raise InvalidRequest(what, advice="leave them out")
     moving = Options(follow, verify, replace, skip_unsupported, dry_run)
@@ -207,90 +177,62 @@ def import_rows(
             raise InvalidRequest("--from excludes a file, its options and --table", advice="leave them out")
         import_from(server, moving, address, timeout, as_json=as_json)
         return
-    if (rows := row_format(path, form, documents)) is None:
+    if file.form is FileFormat.rdb:
         if (table, reading, documents) != (o.TABLE, Reading(), None):
             raise InvalidRequest("an RDB file excludes --table and the options of rows", advice="leave them out")
         import_from(path, moving, address, timeout, as_json=as_json, is_file=True)
         return
     if moving != Options(is_dry_run=dry_run):
         raise InvalidRequest("--follow, --verify, --replace and --skip-unsupported need --from", advice="add it")
-    _check_options(Format.csv if documents is not None and rows is Format.tsv else rows, reading)
-    file = _File(path, rows, is_workbook(path, form), reading)
+    file.check_options(has_documents=documents is not None)
     if documents is None:
         _import_file(file, table, address, timeout, as_json=as_json, dry_run=dry_run)
         return
     if table != o.TABLE:
         raise InvalidRequest("--table and --documents exclude each other", advice="give one of them")
-    collection = collection_of(documents, tenant, address, timeout)
-    _import_collection(file, typing, collection, address, timeout, as_json=as_json, dry_run=dry_run, is_raw=raw)
+    from zkv.cli.files.import_models import target_in_cluster, target_in_module
+
+    if module is None:
+        opening = target_in_cluster(documents, tenant, address, timeout, is_raw=raw, is_dry_run=dry_run)
+    else:
+        opening = target_in_module(context, module, documents, tenant, address, timeout)
+    with opening as target:
+        _import_collection(file, typing, target, as_json=as_json, dry_run=dry_run)
 
 
-class _File(NamedTuple):
-    """The input, and the options that say how to read it."""
-
-    path: str
-    form: Format
-    is_workbook: bool
-    reading: Reading
-
-    @contextmanager
-    def opened(self, typing: Typing = _NO_TYPES) -> Iterator[tuple[BinaryIO, Reading, Typing]]:
-        """Provide the bytes in the format `form`, with all that is known of their layout and types."""
-        with nullcontext(data_input()) if self.path == "-" else Path(self.path).open("rb") as source:
-            if not self.is_workbook:
-                yield source, self.reading, typing
-                return
-            from zkv.files.workbooks import read_workbook
-
-            if (self.reading.delimiter, self.reading.encoding) != (None, None):
-                raise InvalidRequest("an xlsx file excludes --delimiter and --encoding", advice="leave them out")
-            with read_workbook(source, self.reading, typing) as sheet:
-                yield sheet
-
-    @property
-    def size(self) -> int | None:
-        """The number of bytes that `opened` provides, if it is known."""
-        is_known = self.path != "-" and not self.is_workbook and Path(self.path).is_file()
-        return Path(self.path).stat().st_size if is_known else None
-
-
-def _import_collection(
-    file: _File,
-    typing: Typing,
-    collection: tuple[str, str],
-    address: str,
-    timeout: float,
-    *,
-    as_json: bool,
-    dry_run: bool,
-    is_raw: bool,
+def _check_needs(
+    documents: str | None, key: str | None, fields: str | None, module: str | None, *, is_raw: bool
 ) -> None:
-    is_json = file.form is Format.jsonl
-    empty = () if is_json else ("", *typing.nulls)
-    try:
-        fit = None if is_raw else model_fit(collection, empty, address, timeout)
-    except ZkvError:
-        if dry_run:
-            note("zkv: a dry run reads the collection's model from the cluster; with --raw, it needs no cluster")
-        raise
-    known = {} if fit is None else fit.column_types(file.reading.key)
+    """Raise InvalidRequest if an option lacks another one, or contradicts it."""
+    if documents is None and (is_raw or module is not None):
+        raise InvalidRequest(f"{'--raw' if is_raw else '--module'} needs --documents", advice="add it")
+    if documents is None and fields is not None and key is None:
+        raise InvalidRequest("--fields needs --documents or --key", advice="add one of them")
+    if is_raw and module is not None:
+        raise InvalidRequest("--raw and --module exclude each other", advice="give one of them")
+
+
+def _import_collection(file: InputFile, typing: Typing, target: "Target", *, as_json: bool, dry_run: bool) -> None:
+    from zkv.files.model_fit import ModelFit
+
+    empty = ("", *typing.nulls) if file.has_columns else None if file.form is FileFormat.jsonl else ()
+    fit = ModelFit(target.outlines, empty, has_code=target.has_code)
+    typing = typing._replace(known=fit.column_types(file.reading.key), keeps_digits=fit.needs_digits)
     try:
         with (
-            file.opened(typing._replace(known=known)) as (source, reading, types),
-            read_documents(source, file.form, reading, types, note, known) as lines,
-            progress("documents imported", source, file.size if is_json else None) as report,
+            file.opened() as source,
+            file.documents(source, typing) as lines,
+            progress("documents imported", source, file.size if file.form is FileFormat.jsonl else None) as report,
         ):
-            fitted = lines if fit is None else map(fit.fitted, lines)
-            if fit is None and not is_raw:
-                fitted = without_stray_ids(lines, collection, address, timeout)
-            import_documents(counted(fitted, report), collection, address, timeout, as_json=as_json, dry_run=dry_run)
+            checked = target.check(map(fit.fitted, lines) if target.outlines else lines)
+            import_documents(counted(checked, report), target, as_json=as_json, dry_run=dry_run)
     finally:
-        for remark in () if fit is None else fit.remarks():
+        for remark in fit.remarks():
             note(f"zkv: {remark}")
 
 
 def _import_file(
-    file: _File,
+    file: InputFile,
     table: str,
     address: str,
     timeout: float,
@@ -301,12 +243,12 @@ def _import_file(
     if dry_run:
         _show_first_rows(file, as_json=as_json)
         return
-    with file.opened() as (source, reading, _), CallbackClient(address, timeout_s=timeout) as driver:
+    with file.opened() as source, CallbackClient(address, timeout_s=timeout) as driver:
         driver.ready()
         interruption = InterruptFlag()
         loader = Loader(driver, table, lambda: interruption.is_set)
         with interruption, progress("rows imported", source, file.size) as report:
-            lines = read_lines(polled(source, driver, loader.send, loader.stops), file.form, reading)
+            lines = file.lines(source, lambda: polled(source, driver, loader.send, loader.stops))
             loader.load(counted(lines, report))
             if interruption.is_set:
                 note("zkv: waiting for the requests in flight; press Ctrl-C again to stop immediately")
@@ -322,26 +264,14 @@ def _import_file(
         raise typer.Exit(o.FAILED)
 
 
-def _check_options(form: Format, reading: Reading) -> None:
-    """Raises InvalidRequest if an option does not apply to the format."""
-    if form not in CSV_FORMATS and (reading.delimiter, reading.header, reading.fields) != (None, None, None):
-        raise InvalidRequest("--fields, --delimiter and --header apply to csv files", advice="add --format csv")
-    if form not in CSV_FORMATS and reading.skipped_lines:
-        raise InvalidRequest("--skip-lines applies to csv files", advice="add --format csv")
-    if form is not Format.jsonl and reading.records is not None:
-        raise InvalidRequest("--records applies to JSON files", advice="add --format jsonl")
-    if form is Format.tsv and reading.key is not None:
-        raise InvalidRequest("--key applies to csv and jsonl files", advice="add --format csv or --format jsonl")
-
-
-def _show_first_rows(file: _File, *, as_json: bool) -> None:
+def _show_first_rows(file: InputFile, *, as_json: bool) -> None:
     """Print the first rows of a file for a dry run, in the form of `zkv scan`.
 
     A very large value is shown as a placeholder. Invalid lines among the rows go to stderr, and make the exit code 1.
     """
     write = write_row(Format.jsonl) if as_json else write_tsv
-    with file.opened() as (source, reading, _):
-        lines = list(islice(read_lines(source, file.form, reading), _DRY_RUN_ROWS))
+    with file.opened() as source:
+        lines = list(islice(file.lines(source, lambda: source), _DRY_RUN_ROWS))
     output = data_output()
     output.writelines(write(line.key, line.value) for line in lines if not line.fault)
     output.flush()

@@ -5,6 +5,7 @@ from typing import Any, Literal
 
 import pytest
 from pydantic import AliasChoices, BaseModel, Field, create_model
+from pydantic.alias_generators import to_camel
 
 import zkv
 from tests.client.models.memory_database import database, migrate
@@ -73,6 +74,31 @@ def test_stored_name_changes_only_after_the_old_release_has_stopped(model: Any, 
     assert [one.kind for one in migrate(old).problems + migrate(old, old_release_stopped=True).problems] == [
         "failed"
     ] * 2
+
+
+@pytest.mark.slow
+def test_subclass_gives_the_api_camel_case_and_changes_no_stored_name() -> None:
+    fastapi, testing = pytest.importorskip("fastapi"), pytest.importorskip("fastapi.testclient")
+
+    class Member(BaseModel):
+        first_name: str
+
+    class ApiMember(Member, alias_generator=to_camel, validate_by_name=True):
+        pass
+
+    shop, api = Shop(), fastapi.FastAPI()
+    members = users(shop, Member, {"first_name": "Bo"})
+    with pytest.raises(zkv.DocumentError, match="the API's aliases to a subclass"):
+        users(shop, ApiMember).find_one()
+
+    @api.post("/", response_model=list[ApiMember])
+    def add(body: ApiMember) -> Any:
+        members.insert_one(Member(**body.model_dump()))
+        return members.find(sort="first_name").to_list()
+
+    answer = testing.TestClient(api).post("/", json={"firstName": "Ada"})
+    assert answer.json() == [{"firstName": "Ada"}, {"firstName": "Bo"}]
+    assert members.raw.distinct("first_name") == ["Ada", "Bo"]
 
 
 @pytest.mark.parametrize("documents", [[], [{"blocked": 1}]])

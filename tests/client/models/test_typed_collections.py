@@ -184,8 +184,8 @@ def test_bounds_with_microseconds_compare_as_in_python(db: zkv.Database) -> None
     "update",
     [
         {"$inc": {"credit": -6}},
-        {"$set": {"credit": "7"}},
-        {"$set": {"email": "UPPER"}},
+        {"$set": {"credit": "seven"}},
+        {"$min": {"email": "UPPER"}},
         {"$unset": {"email": 1}},
         {"$unset": {"credit": 1}},
         {"$push": {"tags": "a"}},

@@ -8,7 +8,7 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
 from zkv.client.models.mapping import ModelMapping
-from zkv.client.models.records import STOP_OLD_RELEASE
+from zkv.client.models.records import KEEP_NAME, STOP_OLD_RELEASE
 from zkv.client.models.shapes import Field, Shape, fields_in
 from zkv.client.models.values import Values
 from zkv.documents.migrations import Rejected
@@ -54,7 +54,7 @@ class _Settling(NamedTuple):
         present = [name for name in field.names if name in stored]
         latest = {field.stored: _latest(stored, present, olds)} if present else {}
         if not self.may_change:
-            what = f"{STOP_OLD_RELEASE}; to keep the stored name, declare `Field(alias={olds[0]!r})`"
+            what = f"{STOP_OLD_RELEASE}; {KEEP_NAME.format(olds[0])}"
             raise Rejected(f"`{olds[0]}` must become `{field.stored}`, which the old release would miss", what)
         renamed = {field.stored if name in present else name: one for name, one in stored.items()}
         return {name: one for name, one in renamed.items() if name.removeprefix(_MARK) not in olds} | latest

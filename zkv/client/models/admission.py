@@ -7,7 +7,7 @@ another name than the model's own, that is recorded, and from then on refuses th
 from collections.abc import Callable
 from typing import NamedTuple
 
-from zkv.client.models.records import STOP_OLD_RELEASE, ModelRecords, Records
+from zkv.client.models.records import KEEP_NAME, STOP_OLD_RELEASE, ModelRecords, Records
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.due_records import is_of_tenant
@@ -75,7 +75,7 @@ class Admission:
         )
         if found is None:
             return ""
-        advice = f"to keep the stored name, declare `Field(alias={found[0]!r})`; to change it, {STOP_OLD_RELEASE}"
+        advice = f"{KEEP_NAME.format(found[0])}; to change it, {STOP_OLD_RELEASE}"
         return f"a document has `{found[0]}`, but the model stores that field as `{found[1]}`; {advice}"
 
     def _refusal(self, reason: str) -> DocumentError:

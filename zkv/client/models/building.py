@@ -10,7 +10,7 @@ from typing import Any, Final, get_origin
 
 import msgspec
 
-from zkv.client.models.libraries import CoreSchema
+from zkv.client.models.libraries import CoreSchema, schema_of
 from zkv.client.models.shapes import Refused, fields_in, is_pydantic
 from zkv.core.client.codecs.extra_items import add_extra_items
 from zkv.core.client.codecs.types import require_new_pydantic
@@ -72,6 +72,13 @@ def _pydantic_builder(kind: Any) -> Callable[[Any], Any]:
         what = f"pydantic would miss the stored `{name}`, which has an alias below an `__init__` or a wrap validator"
         raise Refused(what, "set `validate_by_name=True` in the configuration of the field's class")
     return partial(_validated, adapter.validator, True if by_name else None)
+
+
+@lru_cache(1_024)
+def field_validator(kind: Any, path: str) -> Callable[[Any], Any] | None:
+    """Return the function with which a pydantic model validates the values at a path on their own, if it has one."""
+    validator = schema_of(kind).validator_at(path) if is_pydantic(kind) else None
+    return validator and partial(validator.validate_python, by_name=any(schema_of(kind).fields_by_name()) or None)
 
 
 def _require_loadable(model: Any) -> None:

@@ -425,9 +425,7 @@ class _FormUpdate(NamedTuple):
             written = SAVED if targets is None else _written(targets.tree, operators) or {}
             return self.form.merged(document, shown, new, written)
         except Refused as error:
-            what = (
-                f"the write cannot {'insert its' if is_insert else 'keep the stored'} document: {error}; {error.advice}"
-            )
+            what = f"the write cannot {'insert' if is_insert else 'keep'} the document: {error}; {error.advice}"
             raise DocumentError(what, Code.DocumentValidationFailure) from None
 
     def targets(self, document: Document, position: int | None) -> Targets | None:
@@ -444,9 +442,8 @@ class _FormUpdate(NamedTuple):
             start = _with_default(mapping, start, mapping.shape, path[:-1] if is_given else path, first)
         new = self.usual.apply(start, environment, is_insert=True)
         named = {*new, *(path[0] for _, path in operators)}
-        new = new | {
-            one.stored: mapping.default(one) for one in mapping.fields if one.default and one.stored not in named
-        }
+        rest = [one for one in mapping.fields if one.default and one.stored not in named]
+        new = new | {one.stored: mapping.default(one) for one in rest}
         id = new.pop("_id", None)
         if id is None and mapping.id is not None and mapping.id.shape.allows_none:
             id = mapping.new_id()

@@ -26,6 +26,7 @@ SAMPLES: Final[dict[int, tuple[Any, ...]]] = {  # by the rank of a BSON type, wh
     DATE: (datetime(2000, 1, 1, tzinfo=UTC),),
 }
 _NORMALIZING: Final = ("to_lower", "to_upper", "strip_whitespace")
+_CONTAINERS: Final = ("list", "tuple", "set", "frozenset", "dict")
 _NOT_OF_READS: Final = frozenset(
     ("metadata", "serialization", "computed_fields", "json_schema", "json_schema_input_schema", "keys_schema"),
 ) | {"default", "config", "function", "members", "expected", "custom_error_context"}
@@ -82,6 +83,7 @@ class ModelSchema(CoreSchema):
                 break
             node = dict(inner)
         self._fields = _fields_of(node)
+        self.computed = {one.get(key) for one in node.get("computed_fields", ()) for key in ("property_name", "alias")}
 
     def lookups(self, name: str) -> list[list[Any]]:
         """List the paths in the input at which pydantic seeks a field, in its order."""
@@ -91,6 +93,23 @@ class ModelSchema(CoreSchema):
         """Return the part for the field with this name in Python."""
         found = self._fields.get(name)
         return FieldSchema(list(self._within(found, set())) if found else [], self.config)
+
+    def validator_at(self, path: str) -> Any:
+        """Return the validator of the values at a path, or None if their result can depend on more than the value."""
+        node, config, names = self._top, {}, path.split(".")
+        while names:
+            config, parts = node.get("config", config), list(self._parts(node))
+            if fields := _fields_of(node):
+                by_alias = {one.get("serialization_alias"): one for one in fields.values()}
+                parts = [one["schema"]] if (one := (by_alias | fields).get(names[0])) else []
+            if len(parts) != 1 or _converts(node) or node.get("custom_init"):
+                return None
+            names, node = names[bool(fields) or node["type"] in _CONTAINERS :], parts[0]
+        functions = [one["function"] for one, _ in self._within(node, set()) if one["type"].startswith("function")]
+        if any(one["type"] == "with-info" and not _is_of(one["function"], "pydantic") for one in functions):
+            return None
+        whole = {"type": "definitions", "schema": node, "definitions": list(self._definitions.values())}
+        return import_module("pydantic_core").SchemaValidator(whole, config)
 
     def _within(self, node: Schema, seen: set[int]) -> Iterator[tuple[Schema, bool]]:
         """Yield each node, and whether it has no parts. A nested model of pydantic answers for itself."""

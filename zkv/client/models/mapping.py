@@ -1,21 +1,21 @@
 """Converts between models and documents, and refuses each write that a read would not return as it was given."""
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final, Literal, get_args
 from uuid import UUID, uuid4
 
 from bson import Binary, ObjectId, Regex
 
-from zkv.client.models.building import builder, by_either_library, require_loadable
+from zkv.client.models.building import build, builder, by_either_library, field_validator, require_loadable
 from zkv.client.models.factories import has_varying_default
 from zkv.client.models.kinds import has_other_literal
 from zkv.client.models.loading import Unsteady
-from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_root_model
+from zkv.client.models.shapes import ANY, Field, Refused, Shape, fields_in, is_model, is_pydantic, is_root_model
 from zkv.client.models.undeclared import declared_fields
-from zkv.client.models.values import StoredSet, Times, Values
+from zkv.client.models.values import StoredSet, Times, Values, WrittenValues
 from zkv.core.client.codecs.diagnosis import changed_part
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError
 from zkv.documents.meter import NotBrief
@@ -160,6 +160,17 @@ class ModelMapping[M]:
         refusal = CodecError(f"{self.collection}: {what}: {cause}", table=self.collection, advice=advice)
         return refusal.with_effect(effect)
 
+    def validated(self, value: Any, shape: Shape, path: str) -> Any:
+        """Return a value as the field at this path validates it. If that fails, the check of its write decides."""
+        validate, has_dict = field_validator(self.model, path), _has_dict_for_model(value, shape)
+        if validate is None and has_dict and not is_pydantic(self.model) and len(shape.annotations) == 1:
+            validate = partial(build, shape.annotations[0])
+        with suppress(Exception):  # any error of a validator
+            if validate is not None and has_dict:  # this refuses a misspelt name, which the library would ignore
+                return validate(self.values().load(WrittenValues(self.times).store(value, shape, path), shape))
+            return value if validate is None else validate(value)
+        return value
+
     def document(self, model: M) -> Document:
         """Return the document of a model, without `_id` if its id is None. Raises CodecError."""
         name, values = self.model.__name__, Values(self.times)
@@ -168,10 +179,21 @@ class ModelMapping[M]:
                 advice = "convert it, or open the collection with its class; the collection's `raw` takes dicts"
                 raise Refused(f"it would be read as {name}", advice)
             document = self._store(model, values)
-            values.require_equal(model, self.load(decode(encode(document))), name)
+            if changed_part(model, self.load(decode(encode(document))), name, values.adjusted):
+                document |= self._built_from_dicts(model, values)
+                values.require_equal(model, self.load(decode(encode(document))), name)
         if document.get("_id") is None:
             document.pop("_id", None)
         return document
+
+    def _built_from_dicts(self, model: M, values: Values) -> Iterator[tuple[str, Any]]:
+        """Store the fields in which `model_copy` has left a dict for a model. Other values may be validated already."""
+        for field in self.fields:
+            if _has_dict_for_model(given := getattr(model, field.name, None), field.shape):
+                built = self.validated(given, field.shape, field.name)
+                if not _has_dict_for_model(built, field.shape):
+                    values.adjusted[id(given)] = built
+                    yield field.stored, values.store(built, field.shape, field.name)
 
     def read(self, document: Document, effect: Effect = "none", *, is_wary: bool = True) -> M:
         """Build and validate the model of a document. Raises CodecError with this `effect`.
@@ -212,13 +234,12 @@ class ModelMapping[M]:
         if field.default is None:
             raise Refused(f"the default of {field.name} depends on other fields", "insert the model first")
         try:
-            return decode(
-                encode({"": Values(self.times, respells=True).store(field.default(), field.shape, field.name)})
-            )[""]
-        except Refused, ZkvError:
+            return decode(encode({"": Values(self.times, respells=True).store(field.default(), field.shape, "it")}))[""]
+        except ZkvError, NotBrief:  # from the meter of the operation
             raise
         except Exception as error:
-            raise Refused(f"the default of {field.name} has failed: {error!r}", "set the field") from error
+            advice = error.advice if isinstance(error, Refused) else "set the field"
+            raise Refused(f"the default of {field.name} cannot be stored: {error}", advice) from error
 
     def inserted(self, model: M) -> Document:
         """Return the document of a new model. If its id is generated, the model gets it too, unless it is frozen."""
@@ -267,7 +288,9 @@ class ModelMapping[M]:
             return
         old, new = before and self.declared(before), self.declared(after)
         if place := _not_kept(old, new, read, name):
-            raise ValueError(f"a read would return another value for {place} than the stored one")
+            raise ValueError(
+                f"a read would return another value for {place}; write the value that the model makes of it"
+            )
         try:
             read_before = before and self._as_read(before)
         except ValueError, TypeError:  # the update repairs an invalid document
@@ -309,6 +332,12 @@ class ModelMapping[M]:
     @cached_property
     def _build(self) -> Callable[[Any], Any]:
         return builder(self.model)
+
+
+def _has_dict_for_model(value: Any, shape: Shape) -> bool:
+    if isinstance(value, Mapping):
+        return bool(shape.models) or any(_has_dict_for_model(one, shape.entries) for one in value.values())
+    return isinstance(value, list | tuple) and any(_has_dict_for_model(one, shape.items) for one in value)
 
 
 def _not_kept(before: Any, after: Any, read: Any, place: str) -> str:

@@ -96,6 +96,8 @@ class Translation:
         stored: Document = {operator: {} for operator in update}
         for operator, changes in update.items():
             for name, value in items_of(changes):
+                if operator in _SETTING and name in self._mapping.shape.computed:
+                    continue
                 path, shape = self.path(name)
                 if path != "_id" or value is not None or operator not in _SETTING:  # None stands for no id yet
                     add_once(stored[operator], path, self._change(operator, value, shape, name))
@@ -214,15 +216,21 @@ class Translation:
         if operator == "$pullAll":
             return self._item_condition({"$in": value}, shape.items, place)["$in"]
         if operator not in ("$push", "$addToSet"):
-            return self._written.store(value, shape, place)
+            return (self._validated if operator in _SETTING else self._written.store)(value, shape, place)
         if not _has_operators(value):
-            return self._written.store(value, shape.items, place)
-        modifiers = {
-            name: self._written.store(one, shape, place) if name == "$each" else one for name, one in value.items()
-        }
+            return self._validated(value, shape.items, f"{place}.0")
+        modifiers = dict(value)
+        if isinstance(items := value.get("$each"), ARRAYS):
+            modifiers["$each"] = [self._validated(one, shape.items, f"{place}.0") for one in items]
         if isinstance(modifiers.get("$sort"), Mapping):
             modifiers["$sort"] = self.order(modifiers["$sort"], shape.items)
         return modifiers
+
+    def _validated(self, value: Any, shape: Shape, path: str) -> Any:
+        try:
+            return self._written.store(self._mapping.validated(value, shape, path), shape, path)
+        except Refused:  # the given value can be the stored form of one that BSON lacks
+            return self._written.store(value, shape, path)
 
     def _expression(self, expression: Any) -> Any:
         if type(expression) is str and expression.startswith("$$"):

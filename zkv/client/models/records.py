@@ -29,6 +29,7 @@ from zkv.documents.store.layout.collection import ModelRecord
 Records = frozenset[ModelRecord]
 UNSETTLED: Final = "alias"
 STOP_OLD_RELEASE: Final = "stop the old release, and run `zkv migrate --old-release-stopped`"
+KEEP_NAME: Final = "to keep the stored name, declare `Field(alias={!r})`, and give the API's aliases to a subclass"
 _NAME: Final = "name"
 _PLACES_MAX: Final = 16  # at which the names of one nested model are recorded; a model can contain itself
 

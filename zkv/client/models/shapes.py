@@ -96,6 +96,12 @@ class Shape:
         return [kind[arguments] if arguments else kind for kind, arguments in self.options if has_fields(kind)]
 
     @cached_property
+    def computed(self) -> set[str]:
+        """The names that a dump of a pydantic model has besides its fields."""
+        names = {name for kind in self.models if is_pydantic(kind) for name in schema_of(kind).computed}
+        return names - {name for kind in self.models for one in fields_in(kind) for name in (one.name, one.stored)}
+
+    @cached_property
     def choices(self) -> list[Any]:
         """The values of the enums and literals among the alternatives."""
         literals = [one for kind, arguments in self.options if kind is Literal for one in arguments]

@@ -172,6 +172,8 @@ class Values:
         has_fields = shape.models and not shape.may_be_dict
         for key, value in entries.items():
             name = text_of(key.value if isinstance(key, Enum) else key)
+            if has_fields and name in shape.computed:
+                continue
             found = shape.field(name) if has_fields else (name, shape.entries)
             if found is None:
                 raise Refused(f"{place} has no field `{name}`", "correct the name")

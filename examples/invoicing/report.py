@@ -4,10 +4,10 @@ import asyncio
 
 from invoicing import app
 
-# The table `tenants` also has those without invoices. A restored copy is `held`, and must not count twice.
+# The table `tenants` also has those without invoices.
 OPEN_CENTS = """
     SELECT tenant, coalesce(sum(cents) FILTER (NOT is_paid), 0) AS cents
-    FROM tenants LEFT JOIN invoices USING (tenant) WHERE NOT held GROUP BY tenant ORDER BY tenant
+    FROM tenants LEFT JOIN invoices USING (tenant) GROUP BY tenant ORDER BY tenant
 """
 
 

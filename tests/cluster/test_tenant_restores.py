@@ -4,11 +4,13 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
 from secrets import token_hex
 from threading import Event
 
+import msgspec
 import pytest
 
 import zkv
@@ -35,6 +37,12 @@ from zkv.backup.tenant_writer import TenantWriter
 TenantWriter.finish = lambda *_, **__: os.kill(os.getpid(), 9)
 main()
 """
+
+
+@dataclass
+class Numbered:
+    id: int
+    number: int
 
 
 class Billing:
@@ -207,7 +215,10 @@ def test_dropped_tenant_and_copy_hold_their_jobs(
     billing.spoil(name)
     assert billing.app.tenants.drop(name)
     assert command(cluster, saved, f"restore full.zkv --tenant billing/b/c.d {options}") == 0
-    assert list(billing.app.tenants) == [name]
+    assert (billing.app.tenants.names(with_copies=True), list(billing.app.tenants)) == (
+        [name],
+        [] if options else [name],
+    )
     billing.assert_documents(name, "b/c.d")
     billing.assert_jobs({})
     billing.app.tenants.release_jobs(name)
@@ -311,3 +322,43 @@ def test_mistaken_delete_is_undone_under_the_load_of_other_tenants(tmp_path: Pat
         finally:
             stop.set()
         assert all(load.result() > 0 for load in loads)
+
+
+def test_copy_is_no_customer_until_its_release(
+    cluster: SingleNode, client: zkv.Client, saved: Path, tmp_path: Path
+) -> None:
+    pytest.importorskip("duckdb")
+    app = client.app("billing")
+    app.collection("invoices", Numbered, per_tenant=True)
+
+    def counted(**options: bool) -> list[str]:
+        names = app.tenants.names(**options)
+        for table in "invoices", "tenants":
+            rows = app.sql(f"SELECT DISTINCT tenant FROM {table} ORDER BY 1", all_tenants=True, **options).to_list()
+            assert [row["tenant"] for row in rows] == names
+        return names
+
+    assert command(cluster, saved, "restore acme.zkv --tenant billing/acme") == 0
+    assert counted() == ["acme"]  # it is only held
+    assert command(cluster, saved, "restore acme.zkv --tenant billing/acme --as copy") == 0
+    assert (counted(), list(app.tenants), "copy" in app.tenants) == (["acme"], ["acme"], True)
+    assert counted(with_copies=True) == app.tenants.names(held=True) == ["acme", "copy"]
+    with app.tenant("copy"):
+        assert app.sql("SELECT count(*) AS count FROM invoices").to_list() == [{"count": 2}]
+        with pytest.raises(zkv.InvalidRequest, match="beside all_tenants"):
+            app.sql("FROM invoices", with_copies=True)
+    assert command(cluster, tmp_path, "backup both.zkv") == 0
+    assert command(cluster, tmp_path, "restore both.zkv --app billing --as other") == 0
+    other = client.app("other").tenants
+    assert (other.names(), other.names(with_copies=True)) == (["acme"], ["acme", "copy"])
+    app.tenants.release_jobs("copy")
+    assert counted() == ["acme", "copy"]
+    assert command(cluster, tmp_path, "restore both.zkv --tenant billing/copy --replace") == 0
+    assert counted() == ["acme", "copy"]
+
+
+def test_reader_without_the_mark_takes_a_copy_for_held() -> None:
+    earlier = msgspec.defstruct("Record", [("id", str), ("created_ms", int), ("holds_jobs", bool)], array_like=True)
+    copy = tenants.Record("0" * tenants.ID_DIGITS, 1, holds_jobs=True, is_copy=True)
+    read = msgspec.msgpack.decode(tenants.encode_record(copy), type=earlier)
+    assert tenants.decode_record(msgspec.msgpack.encode(read)) == msgspec.structs.replace(copy, is_copy=False)

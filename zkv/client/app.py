@@ -311,6 +311,7 @@ class App:
         *,
         into: None = None,
         all_tenants: bool = False,
+        with_copies: bool = False,
         timeout_s: Duration | None = None,
     ) -> "Report[dict[str, Any]]": ...
     @overload
@@ -321,6 +322,7 @@ class App:
         *,
         into: type[T],
         all_tenants: bool = False,
+        with_copies: bool = False,
         timeout_s: Duration | None = None,
     ) -> "Report[T]": ...
     def sql(
@@ -330,6 +332,7 @@ class App:
         *,
         into: type[Any] | None = None,
         all_tenants: bool = False,
+        with_copies: bool = False,
         timeout_s: Duration | None = None,
     ) -> "Report[Any]":
         """Return a report: one query in DuckDB's SQL, in which each declared collection is a table.
@@ -341,7 +344,8 @@ class App:
         - `values`: a list for the parameters `?`, or a dict for those such as `$name`.
         - `into`: a model for each row, instead of a dict.
         - `all_tenants`: read all tenants, also in a block. Their tables get the column `tenant`, and the table
-          `tenants` has the columns `tenant` and `held`, which is true for a restored copy that holds its jobs.
+          `tenants` has the columns `tenant` and `held`, which is true for a restored tenant that holds its jobs.
+        - `with_copies`: also read the tenants that were restored under another name, and are not released.
         - `timeout_s` bounds one run with its loading. The next run goes on with what is loaded.
 
         Raises InvalidRequest for a query that does more than read these tables, and inside a transaction.
@@ -358,6 +362,7 @@ class App:
             values,
             into,
             all_tenants=all_tenants,
+            with_copies=with_copies,
             timeout_s=timeout_s,
         )
         return Report(request)

@@ -248,6 +248,7 @@ class AsyncApp:
         *,
         into: None = None,
         all_tenants: bool = False,
+        with_copies: bool = False,
         timeout_s: Duration | None = None,
     ) -> "AsyncReport[dict[str, Any]]": ...
     @overload
@@ -258,6 +259,7 @@ class AsyncApp:
         *,
         into: type[T],
         all_tenants: bool = False,
+        with_copies: bool = False,
         timeout_s: Duration | None = None,
     ) -> "AsyncReport[T]": ...
     def sql(
@@ -267,6 +269,7 @@ class AsyncApp:
         *,
         into: type[Any] | None = None,
         all_tenants: bool = False,
+        with_copies: bool = False,
         timeout_s: Duration | None = None,
     ) -> "AsyncReport[Any]":
         from zkv.client.reports.aio import AsyncReport
@@ -280,6 +283,7 @@ class AsyncApp:
             values,
             into,
             all_tenants=all_tenants,
+            with_copies=with_copies,
             timeout_s=timeout_s,
         )
         return AsyncReport(request)

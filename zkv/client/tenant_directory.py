@@ -65,17 +65,20 @@ class _Directory[C: (AppConnection, AsyncAppConnection)]:
     def _exists(self, name: TenantName) -> Steps[bool]:
         return directory.exists(Tenant(self._app, name_text(name)), self._buffer)
 
-    def _names(self, held: bool | None) -> Steps[list[str]]:
+    def _names(self, held: bool | None, with_copies: object) -> Steps[list[str]]:
         if not isinstance(held, bool | None):
             raise InvalidRequest(f"held must be True, False or None, not {held!r}")
+        if not isinstance(with_copies, bool):
+            raise InvalidRequest(f"with_copies must be True or False, not {with_copies!r}")
         if self._buffer is not None:
             raise InvalidRequest("a transaction cannot list the tenants", advice="iterate over `app.tenants` before it")
         listed = yield from directory.listed(self._app)
+        listed = [one for one in listed if with_copies or held or not one.record.is_copy]
         return [one.name for one in listed if held in (None, one.record.holds_jobs)]
 
 
 class Tenants(_Directory[AppConnection]):
-    """The tenants of an app. Iteration gives the names of all as texts, in their order."""
+    """The tenants of an app. Iteration gives their `names` as texts."""
 
     def create(self, name: TenantName) -> bool:
         """Create a tenant. Return False, and change nothing, if one has this name."""
@@ -89,19 +92,22 @@ class Tenants(_Directory[AppConnection]):
         return run(self._connection.ask, self._drop(name))
 
     def release_jobs(self, name: TenantName) -> bool:
-        """Let workers run the jobs and schedules of a restored copy. Return False if they do. Raises NoSuchTenant."""
+        """Let workers run the jobs and schedules of a restored copy. Return False if they do. Raises NoSuchTenant.
+
+        From then on, the copy also counts in iteration and in reports over all tenants.
+        """
         return run(self._connection.ask, self._release_jobs(name))
 
     def exists(self, name: TenantName) -> bool:
         """Return whether a tenant has this name."""
         return run(self._connection.ask, self._exists(name))
 
-    def names(self, *, held: bool | None = None) -> list[str]:
-        """Return the names of all tenants, in their order.
+    def names(self, *, held: bool | None = None, with_copies: bool = False) -> list[str]:
+        """Return the names of all tenants, in their order, but only `with_copies` those restored under another name.
 
-        `held=False` leaves out those that hold their jobs, as restored copies do. `held=True` returns only those.
+        `held=False` leaves out each tenant that holds its jobs. `held=True` returns only those, the copies included.
         """
-        return run(self._connection.ask, self._names(held))
+        return run(self._connection.ask, self._names(held, with_copies))
 
     def within(self, txn: Transaction) -> "Tenants":
         """Return the tenants in a transaction, which can create one and write into it."""
@@ -136,8 +142,8 @@ class AsyncTenants(_Directory[AsyncAppConnection]):
     async def exists(self, name: TenantName) -> bool:
         return await run_async(self._connection.ask, self._exists(name))
 
-    async def names(self, *, held: bool | None = None) -> list[str]:
-        return await run_async(self._connection.ask, self._names(held))
+    async def names(self, *, held: bool | None = None, with_copies: bool = False) -> list[str]:
+        return await run_async(self._connection.ask, self._names(held, with_copies))
 
     def within(self, txn: AsyncTransaction) -> "AsyncTenants":
         return AsyncTenants(self._app, self._connection, self._joined(txn, AsyncTransaction), self._declared)

@@ -80,9 +80,16 @@ class FollowedShop(TenantShop):
         rows = [(key, value) for key, (_, value) in self.memory.rows.items() if tenants.is_row_key(key)]
         return {tenants.named_by(key)[1]: tenants.decode_record(value) for key, value in rows}
 
+    def covered(self, scope: Scope) -> dict[str, tenants.Record]:
+        """Return the tenants whose documents a copy of this scope has."""
+        stored = self.tenants().items()
+        if not scope.all_tenants:
+            return {name: one for name, one in stored if name == scope.tenant}
+        return {name: one for name, one in stored if scope.with_copies or not one.is_copy}
+
     def found(self, scope: Scope, names: Mapping[str, bool]) -> dict[str, dict[str | None, list[Any]]]:
         """Return what queries find, in the form of `Copy.documents`."""
-        own = [name for name in self.tenants() if scope.all_tenants or name == scope.tenant]
+        own = list(self.covered(scope))
         found: dict[str, dict[str | None, list[Any]]] = {name: {} for name in names}
         for name, per_tenant in names.items():
             for tenant in own if per_tenant else [None]:

@@ -10,7 +10,8 @@ import pytest
 from tests.documents.store.followed_shop import FollowedShop
 from tests.documents.store.stepping import Running
 from tests.documents.store.tenant_shop import APP, INVOICES, invoices_of
-from zkv.core.apps.tenants.tenant import Tenant
+from zkv.core.apps.tasks.tenant_jobs import release_jobs
+from zkv.core.apps.tenants.tenant import KnownTenants, Tenant
 from zkv.core.client.request import SCAN, Request
 from zkv.core.formats import apps, tenants
 from zkv.core.shard.commands import Delete, Put
@@ -65,6 +66,8 @@ class Changes:
             shop.create(name)
         elif draw < 0.6:
             shop.drop(name)
+        else:
+            shop.run(release_jobs(Tenant(APP, name), KnownTenants()))
 
     def _change_collection(self, one: Namespace, other: Namespace) -> None:
         client, draw = self._shop.client, self._rng.randrange(7)
@@ -97,14 +100,14 @@ def sorted_documents(copy: Copy, name: str) -> dict[str | None, list[Any]]:
 
 def check_history(seed: int, shop: FollowedShop) -> None:
     """Commands run between the requests of the copy. Its steps fail or are abandoned, and it changes its needs."""
-    rng, scope = Random(seed), [ALL, ACME, ALL, SHARED, ALL][seed % 5]
+    rng, scope = Random(seed), [ALL, ACME, ALL, SHARED, ALL._replace(with_copies=True)][seed % 5]
     changes, copy = Changes(shop, rng), shop.new_copy(scope)
     names: dict[str, bool] = {}
     expected: list[Any] = []
     shop.backlog_share = rng.choice([0, 0.4])
 
     def note_cut() -> None:
-        expected[:] = shop.found(scope, names), shop.tenants()
+        expected[:] = shop.found(scope, names), shop.covered(scope)
 
     shop.at_cut = note_cut
     for _ in range(15):

@@ -147,6 +147,8 @@ def restore_archive(
         note(f"zkv: the app {name} runs no jobs and schedules until `zkv queues resume QUEUE --app {name}`")
     for one in job.held_tenants:
         note(f"zkv: the tenant {one.name!r} of app {one.app} runs no jobs until `zkv tenants release-jobs`")
+    for name in [one.name for one in checked.tenants if one.name != one.saved.name]:
+        note(f"zkv: until then, reports over all tenants and iteration over `app.tenants` leave out {name!r}")
     if adopted is not None:
         after_restore(adopted, cluster, note)
     tables, names = [one.name for one in checked.tables.values()], [user.name for user in checked.access.users]

@@ -63,6 +63,9 @@ def sql(
     all_tenants: Annotated[
         bool, typer.Option("--all-tenants", help="Read those of all tenants, with the column `tenant`.")
     ] = False,
+    with_copies: Annotated[
+        bool, typer.Option("--with-copies", help="With --all-tenants, include those restored under another name.")
+    ] = False,
     out: Annotated[
         Path | None, typer.Option(metavar="FILE", dir_okay=False, help="Write a *.csv, *.jsonl or *.parquet file.")
     ] = None,
@@ -84,6 +87,8 @@ def sql(
     """
     if tenant is not None and all_tenants:
         raise InvalidRequest("--tenant excludes --all-tenants", advice="leave one of them out")
+    if with_copies and not all_tenants:
+        raise InvalidRequest("--with-copies needs --all-tenants", advice="add it, or name the copy with --tenant")
     if out is not None and as_json:
         raise InvalidRequest("--out excludes --json", advice="name the file *.jsonl")
     if out is None and form is not None:
@@ -92,7 +97,7 @@ def sql(
         advice = f"end it with one of {', '.join(_BY_SUFFIX)}, or give --format"
         raise InvalidRequest(f"the name {out} tells no format", advice=advice)
     with app_of_module(context, module, address) as app, app.tenant(tenant):
-        report = _SnapshotReport(app, query, all_tenants=all_tenants)
+        report = _SnapshotReport(app, query, all_tenants=all_tenants, with_copies=with_copies)
         if out is not None:
             with whole_file(str(out)) as file:
                 report.run(partial(_WRITERS[form or _BY_SUFFIX[out.suffix.lower()]], file), [file.name])
@@ -111,9 +116,17 @@ def _cell(text: str | None, is_number: bool) -> str | None:
 class _SnapshotReport(ReportRequest):
     """A report with a copy of its own, which one snapshot fills."""
 
-    def __init__(self, app: App, query: str, *, all_tenants: bool) -> None:
+    def __init__(self, app: App, query: str, *, all_tenants: bool, with_copies: bool) -> None:
         super().__init__(
-            app.name, app._connection, app._declared, query, (), None, all_tenants=all_tenants, timeout_s=None
+            app.name,
+            app._connection,
+            app._declared,
+            query,
+            (),
+            None,
+            all_tenants=all_tenants,
+            with_copies=with_copies,
+            timeout_s=None,
         )
         self._ask, self._checked, self._lines = app._connection.ask, checked(self), ProgressLines()
         self._source: SnapshotSource | None = None

@@ -159,7 +159,7 @@ def release_jobs(
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
 ) -> None:
-    """Let workers run the jobs and schedules of a restored copy.
+    """Let workers run the jobs and schedules of a restored copy, and let reports over all tenants count it.
 
     Example: zkv tenants release-jobs billing acme-before
     """

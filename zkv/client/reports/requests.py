@@ -59,7 +59,7 @@ class Surroundings(NamedTuple):
 class ReportRequest:
     """The arguments of `app.sql`, and the `tenant` of its caller. `scope` says what it may read."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913  the arguments of `sql`, and its app
         self,
         app: str,
         connection: Connection,
@@ -69,17 +69,20 @@ class ReportRequest:
         into: type[Any] | None,
         *,
         all_tenants: bool,
+        with_copies: bool,
         timeout_s: Duration | None,
     ) -> None:
         if not isinstance(query, str):
             raise InvalidRequest(f"a query is a text in SQL, not {type(query).__name__}")
         if not isinstance(all_tenants, bool):
             raise InvalidRequest(f"all_tenants must be True or False, not {all_tenants!r}")
+        if with_copies is not False and (with_copies is not True or not all_tenants):
+            raise InvalidRequest(f"with_copies must be False, or True beside all_tenants, not {with_copies!r}")
         if into is not None:
             mapping_for(into)
         self.declared, self.query, self.parameters, self.into = declared, query, Parameters(values), into
         self.tenant = None if all_tenants else tenant_if_set(app)
-        self.scope = Scope(app, None if self.tenant is None else self.tenant.name, all_tenants)
+        self.scope = Scope(app, None if self.tenant is None else self.tenant.name, all_tenants, with_copies)
         self._why_no_tenant = why_no_tenant(app) if self.tenant is None else ""
         self._connection, self._process = connection, guards.current_process()
         self._timeout_s = inf if timeout_s is None else seconds(timeout_s, "timeout_s")

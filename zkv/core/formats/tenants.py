@@ -40,11 +40,16 @@ _ESCAPED: Final = re.compile(r'[\x00-\x20\x7f/\\."$*<>:|?%]')
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True):
-    """The value of a tenant row. While it `holds_jobs`, as a restored copy does, no worker runs a job of the tenant."""
+    """The value of a tenant row. While it `holds_jobs`, as a restored copy does, no worker runs a job of the tenant.
+
+    One that also `is_copy` was restored under another name, and counts as no customer. A reader that lacks this field
+    ignores it, and takes the tenant for a held one. Its release of the jobs then removes the mark too.
+    """
 
     id: str
     created_ms: int
     holds_jobs: bool = False
+    is_copy: bool = False
 
 
 _RECORDS: Final = msgspec.msgpack.Decoder(Record)

@@ -166,7 +166,7 @@ def release_jobs(tenant: Tenant, known: KnownTenants) -> Steps[bool]:
         record, check, _ = yield from tenant.read(known)
         with suppress(ConditionFailed):
             if record.holds_jobs:
-                value = tenants.encode_record(replace(record, holds_jobs=False))
+                value = tenants.encode_record(replace(record, holds_jobs=False, is_copy=False))
                 yield ops.put(tenant.key, value, table=apps.TABLE, if_version=check.version)
             yield from wake_workers(tenant.partition)  # also after an earlier call that has failed here
             return record.holds_jobs

@@ -19,11 +19,15 @@ from zkv.documents.store.layout.requests import Steps
 
 
 class Scope(NamedTuple):
-    """Whose documents a copy has, beside the app's shared ones: those of one `tenant`, of `all_tenants`, or of none."""
+    """Whose documents a copy has, beside the app's shared ones: those of one `tenant`, of `all_tenants`, or of none.
+
+    All tenants include those that were restored under another name only `with_copies`.
+    """
 
     app: str
     tenant: str | None = None
     all_tenants: bool = False
+    with_copies: bool = False
 
 
 class Part(NamedTuple):

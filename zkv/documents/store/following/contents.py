@@ -55,6 +55,7 @@ class Contents:
         self.unscanned: dict[Named, None] = {}
         self.has_other_prefixes = True  # the result of `prefixes` has changed
         self._by_name: dict[bytes, Named] = {}
+        self._left_out: set[str] = set()  # the restored copies, unless the scope has them
         self._numbers = count(1)
         self.restart()
 
@@ -75,19 +76,19 @@ class Contents:
 
     def restart(self) -> None:
         """Forget all, and load it again."""
-        app, tenant, all_tenants = self.scope
+        app, tenant, all_tenants, _ = self.scope
         for key in list(self._by_name):
             self._remove(key)
         for name in list(self.tenants):
             self._set_tenant(name, None)
-        self.views, self.has_other_prefixes = {}, True
+        self.views, self._left_out, self.has_other_prefixes = {}, set(), True
         self.unlisted = dict.fromkeys(map(tenants.rows_prefix, apps.partitions(app)) if all_tenants else ())
         self.unread = {} if tenant is None else {tenants.row_key(app, tenant): None}
         self.unread |= {name_key(app, name): None for name, per_tenant in self.names.items() if not per_tenant}
 
     def need(self, name: str, *, per_tenant: bool) -> None:
         """Add a collection. The tenants that are not known yet get it when they are read."""
-        app, tenant, all_tenants = self.scope
+        app, tenant, all_tenants, _ = self.scope
         assert name not in self.names
         assert tenant is not None or all_tenants or not per_tenant, "the scope has no tenant"
         self.names[name], self.has_other_prefixes = per_tenant, True
@@ -105,7 +106,7 @@ class Contents:
 
     def prefixes(self) -> list[bytes]:
         """Return the prefixes of all rows that the copy rests on. Those of all tenants never change."""
-        app, tenant, all_tenants = self.scope
+        app, tenant, all_tenants, _ = self.scope
         found = [name_key(app, name) for name, per_tenant in self.names.items() if not per_tenant]
         own = [name for name, per_tenant in self.names.items() if per_tenant]
         if all_tenants:
@@ -118,8 +119,7 @@ class Contents:
         """Take a row of a catalogue that was read. The name rows of a tenant are read after it."""
         self.set_row(key, row)
         if row is not None and tenants.is_row_key(key):
-            database = tenants.database_of(*tenants.named_by(key))
-            self.unread |= {name_key(database, name): None for name, per_tenant in self.names.items() if per_tenant}
+            self.unread |= dict.fromkeys(self._name_keys(tenants.named_by(key)[1]))
 
     def set_row(self, key: bytes, row: Row | None) -> None:
         """Take the state of any row of a catalogue. Those of other names and tenants are ignored."""
@@ -152,10 +152,23 @@ class Contents:
             self.outbox.change(named.part, key[len(named.collection.id) :], value)
 
     def _has_tenant(self, named: tuple[str, str] | None) -> bool:
-        app, tenant, all_tenants = self.scope
+        app, tenant, all_tenants, _ = self.scope
         return named is not None and named[0] == app and (all_tenants or named[1] == tenant)
 
+    def _name_keys(self, tenant: str) -> list[bytes]:
+        database = tenants.database_of(self.scope.app, tenant)
+        return [name_key(database, name) for name, per_tenant in self.names.items() if per_tenant]
+
     def _set_tenant(self, name: str, record: tenants.Record | None) -> None:
+        if record is not None and record.is_copy and self.scope.all_tenants and not self.scope.with_copies:
+            self._left_out.add(name)
+            record = None
+            for key in self._name_keys(name):  # they can arrive before the tenant row
+                self.views.pop(key, None)
+                self._remove(key)
+        elif name in self._left_out:
+            self._left_out.remove(name)
+            self.unread |= dict.fromkeys(self._name_keys(name))
         if record is None:
             self.tenants.pop(name, None)
         else:
@@ -168,6 +181,8 @@ class Contents:
         per_tenant = self.names.get(namespace.collection)
         tenant = tenants.tenant_of(namespace.database) if per_tenant else None
         if per_tenant is None or not (self._has_tenant(tenant) if per_tenant else namespace.database == self.scope.app):
+            return
+        if tenant is not None and tenant[1] in self._left_out:
             return
         self.views.pop(key, None)
         collection = None if row is None else decode_name_row(namespace, row.value, row.version)

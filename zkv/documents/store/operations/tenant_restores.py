@@ -123,8 +123,8 @@ class TenantRestore:
                 raise NotPossible(what, advice="repeat the command", effect="none")
             if present is not None and not replaces:
                 raise exists_already(self.target.app, self.target.name)
-            holds = self.saved.record.holds_jobs or (self._is_copy(present) if holds_jobs is None else holds_jobs)
-            record = tenants.Record(self._id, self.saved.record.created_ms, holds)
+            holds = self.saved.record.holds_jobs or (self._holds(present) if holds_jobs is None else holds_jobs)
+            record = tenants.Record(self._id, self.saved.record.created_ms, holds, holds and self._is_marked(present))
             ticks = yield from self._take_over(present)
             if (yield from switch(self.target, present, record, names, [*also, *ticks])):
                 break
@@ -143,7 +143,13 @@ class TenantRestore:
         yield from successor.take_windows(tenants.decode_record(present.value).id)
         return (yield from successor.undone_ticks())
 
-    def _is_copy(self, present: Row | None) -> bool:
+    def _is_marked(self, present: Row | None) -> bool:
+        """Under its own name, a tenant keeps its mark. If it replaces itself, a release since the backup counts."""
+        if present is not None and self._is_saved(present):
+            return tenants.decode_record(present.value).is_copy
+        return self.saved.record.is_copy or self.target.name != self.saved.name
+
+    def _holds(self, present: Row | None) -> bool:
         return present is None or not self._is_saved(present) or tenants.decode_record(present.value).holds_jobs
 
     def _is_saved(self, present: Row) -> bool:

@@ -60,7 +60,9 @@ class CopyReader:
     async def read(self, tenant: str | None) -> Report:
         """See `Reader`."""
         if tenant not in self._copies or self._rng.random() < 0.05:
-            self._copies[tenant] = Copy(Follower(new_store(), Scope(self._app.name, tenant, tenant is None)))
+            self._copies[tenant] = Copy(
+                Follower(new_store(), Scope(self._app.name, tenant, tenant is None, with_copies=tenant is None))
+            )
         copy = self._copies[tenant]
         if self._rng.random() < 0.15:
             copy.release(self._rng.choice(list(PER_TENANT)))
@@ -89,7 +91,8 @@ class SqlReader:
         documents: dict[str, dict[str | None, list[Document]]] = {name: {} for name in PER_TENANT}
         tenants: dict[str, bool | None] = {}
         with self._app.tenant(tenant), suppress(NoSuchTenant):
-            rows = await self._app.sql(" UNION ALL ".join(queries), all_tenants=tenant is None).to_list()
+            query, is_all = " UNION ALL ".join(queries), tenant is None
+            rows = await self._app.sql(query, all_tenants=is_all, with_copies=is_all).to_list()
             tenants |= {} if tenant is None else {tenant: None}
             for name, owner, row in map(dict.values, rows):
                 if name:

@@ -55,8 +55,8 @@ TOP_LEVEL |= {
 }
 # Top level of the thread of temporary files: the query that waits for the call gets the error.
 TOP_LEVEL |= {"zkv/gateway/threaded_files.py"}
-# Top level of the thread of a report: the task that waits for it gets the error.
-TOP_LEVEL |= {"zkv/client/reports/aio.py"}
+# Top level of the thread of a report: the caller that waits for it gets the error.
+TOP_LEVEL |= {"zkv/client/reports/threads.py"}
 # Top level of a job: every error becomes the ending of its attempt.
 TOP_LEVEL |= {"zkv/worker/attempt.py"}
 

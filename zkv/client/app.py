@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
+from string.templatelib import Template
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, Unpack, overload
 
@@ -306,7 +307,7 @@ class App:
     @overload
     def sql(
         self,
-        query: str,
+        query: Template | str,
         values: Sequence[object] | Mapping[str, object] = (),
         *,
         into: None = None,
@@ -317,7 +318,7 @@ class App:
     @overload
     def sql[T](
         self,
-        query: str,
+        query: Template | str,
         values: Sequence[object] | Mapping[str, object] = (),
         *,
         into: type[T],
@@ -327,7 +328,7 @@ class App:
     ) -> "Report[T]": ...
     def sql(
         self,
-        query: str,
+        query: Template | str,
         values: Sequence[object] | Mapping[str, object] = (),
         *,
         into: type[Any] | None = None,
@@ -339,14 +340,15 @@ class App:
 
         It runs in this process, on a copy that follows the changes, and needs the extra `sql`. It sees each commit that
         was acknowledged before it began, and all tables at one moment. In a tenant's block, a table that is
-        `per_tenant` has only that tenant's documents. The query is code: pass what users enter as `values`.
+        `per_tenant` has only that tenant's documents. The query is code: pass what users enter as values.
 
-        - `values`: a list for the parameters `?`, or a dict for those such as `$name`.
+        - `query`: a t-string, in which each interpolation is a value: `t"FROM invoices WHERE state = {state}"`.
+        - `values`: for a query that is a `str`, a list for the parameters `?`, or a dict for those such as `$name`.
         - `into`: a model for each row, instead of a dict.
         - `all_tenants`: read all tenants, also in a block. Their tables get the column `tenant`, and the table
           `tenants` has the columns `tenant` and `held`, which is true for a restored tenant that holds its jobs.
         - `with_copies`: also read the tenants that were restored under another name, and are not released.
-        - `timeout_s` bounds one run with its loading. The next run goes on with what is loaded.
+        - `timeout_s` bounds one run with its check and loading. The next run goes on with what is loaded.
 
         Raises InvalidRequest for a query that does more than read these tables, and inside a transaction.
         A run raises CodecError for a stored value that does not fit its column.

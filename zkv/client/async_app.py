@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
+from string.templatelib import Template
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Literal, Self, Unpack, overload
 
@@ -243,7 +244,7 @@ class AsyncApp:
     @overload
     def sql(
         self,
-        query: str,
+        query: Template | str,
         values: Sequence[object] | Mapping[str, object] = (),
         *,
         into: None = None,
@@ -254,7 +255,7 @@ class AsyncApp:
     @overload
     def sql[T](
         self,
-        query: str,
+        query: Template | str,
         values: Sequence[object] | Mapping[str, object] = (),
         *,
         into: type[T],
@@ -264,7 +265,7 @@ class AsyncApp:
     ) -> "AsyncReport[T]": ...
     def sql(
         self,
-        query: str,
+        query: Template | str,
         values: Sequence[object] | Mapping[str, object] = (),
         *,
         into: type[Any] | None = None,

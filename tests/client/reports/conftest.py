@@ -14,7 +14,7 @@ def pool(monkeypatch: pytest.MonkeyPatch) -> Iterator[Pool]:
     monkeypatch.setenv("ZKV_SQL_MEMORY_MB", "256")
     pool_of_process.reset()
     yield (own := pool_of_process())
-    for copy in own._idle.values():
-        copy.instance.close()
+    for one in [*own._idle.values(), *own._planners]:
+        one.instance.close()
     monkeypatch.delenv("ZKV_SQL_MEMORY_MB")
     pool_of_process.reset()

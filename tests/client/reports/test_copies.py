@@ -15,9 +15,10 @@ import pytest
 
 import zkv
 from tests.client.reports.invoices import Invoice, invoices_of, only
-from zkv.client.reports import stored_tables
+from zkv.client.reports import deleted_rows, stored_tables
 from zkv.client.reports.copies import Copy
 from zkv.client.reports.deadlines import Deadline
+from zkv.client.reports.limits import COPY_BYTES_MIN
 from zkv.client.reports.pool import Pool
 from zkv.documents.store.following.follower import Follower
 
@@ -68,7 +69,7 @@ def test_refused_collection_fails_only_its_own_reports(app: zkv.App) -> None:
 
 
 def test_space_of_deleted_rows_is_freed(app: zkv.App, pool: Pool, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stored_tables, "_DELETED_MIN", 2)
+    monkeypatch.setattr(deleted_rows, "_DELETED_BYTES_MIN", 2)
     invoices = invoices_of(app, a=[0, 0])
     with app.tenant("a"):
         for step in range(1, 7):
@@ -94,13 +95,14 @@ def test_compressed_rows_follow_their_changes(app: zkv.App, pool: Pool, monkeypa
 def test_least_recently_used_copy_goes_first(app: zkv.App, pool: Pool) -> None:
     app.tenants.create("c")
     invoices_of(app, a=[1], b=[2], c=[3])
-    pool._room = 15 * 1024 * 1024
+    pool._room, instances = 2 * COPY_BYTES_MIN, set()
     for tenant in "abacb":
         with app.tenant(tenant):
             assert only(app.sql(TOTAL)) == " abc".index(tenant)
         if tenant == "c":
             assert [scope.tenant for _, scope in pool._idle] == ["a", "c"]
-    assert pool._granted <= pool._room
+        instances |= {one.instance for one in pool._idle.values()}
+    assert (pool._granted, len(instances)) == (pool._room, 2)
 
 
 def test_one_large_copy_at_a_time_has_further_threads(app: zkv.App, pool: Pool, monkeypatch) -> None:
@@ -132,9 +134,9 @@ def test_timeout_ends_a_query_and_a_load_and_keeps_the_copy(app: zkv.App, loaded
     with app.tenant("a"):
         with monkeypatch.context() as patch:
             patch.setattr(
-                "zkv.client.reports.requests.Deadline", lambda s: deadlines.append(Deadline(s)) or deadlines[0]
+                "zkv.client.reports.requests.Deadline", lambda s: deadlines.append(Deadline(s)) or deadlines[-1]
             )
-            patch.setattr(Copy, "apply", lambda *given: (apply(*given), loaded and deadlines[0].cancel()))
+            patch.setattr(Copy, "apply", lambda *given: (apply(*given), loaded and deadlines[-1].cancel()))
             with pytest.raises(zkv.Timeout, match="goes on with what is loaded"):
                 app.sql(TOTAL, timeout_s=60).to_list()
         with pytest.raises(zkv.Timeout, match=r"within 0\.2 s"):
@@ -223,8 +225,10 @@ total = lambda: only(app.sql({TOTAL!r}, all_tenants=True))
 assert total() == 3
 [folder], [copy] = Path(os.environ["TMPDIR"]).iterdir(), pool_of_process()._idle.values()
 assert folder.stat().st_mode & 0o777 == 0o700
+app.sql("SELECT 1").to_list()
+os.utime(sorting := folder / "1", (0, 0))
 assert only(app.sql({SORTED!r})) == 900_000
-assert list(folder.iterdir()) and not list(folder.rglob("*.tmp")), "the sort has spilled, and has freed its files"
+assert os.stat(sorting).st_mtime and not list(folder.rglob("*.tmp")), "the sort has spilled, and has freed its files"
 
 connection = copy.instance.connection
 connection.execute("CREATE TABLE stored.large AS SELECT hash(range) AS n FROM range(6_000_000); SET threads = 2")

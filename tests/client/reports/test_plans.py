@@ -1,24 +1,34 @@
 from datetime import UTC, datetime
 
-import duckdb
 import pytest
 
-from zkv.client.reports.plans import needs_of
+from zkv.client.reports.deadlines import Deadline
+from zkv.client.reports.planners import Planner
+from zkv.client.reports.plans import reads_of
 from zkv.errors import InvalidRequest
 
 NOW = datetime(2027, 1, 5, tzinfo=UTC)
 ALL = {"state", "total", "made", "lines"}
+TABLES = {
+    "invoices": "state TEXT, total DECIMAL(38, 2), made TIMESTAMPTZ, lines STRUCT(count INT)[]",
+    "accounts": "state TEXT, plan TEXT",
+}
 
 
 @pytest.fixture(scope="module")
-def empty():
-    config = {"threads": 1, "enable_external_access": False, "lock_configuration": True}
-    with duckdb.connect(config=config) as connection:
-        connection.execute(
-            "CREATE TABLE invoices (state TEXT, total DECIMAL(38, 2), made TIMESTAMPTZ, lines STRUCT(count INT)[])"
-        )
-        connection.execute("CREATE TABLE accounts (state TEXT, plan TEXT)")
-        yield connection
+def planner():
+    yield (own := Planner(32 * 1024 * 1024))
+    own.instance.close()
+
+
+@pytest.fixture
+def empty(planner):
+    with planner.having(TABLES, Deadline(60)) as binder:
+        yield binder
+
+
+def needs_of(binder, query, values=()):
+    return reads_of(binder, query, values).columns
 
 
 @pytest.mark.parametrize(
@@ -47,6 +57,37 @@ def test_needs_cover_joins_and_subqueries(empty):
 
 
 @pytest.mark.parametrize(
+    ("query", "tables"),
+    [
+        ("SELECT ? * (SELECT sum(total) FROM main.Invoices)", {"invoices"}),
+        ("WITH invoices AS (FROM accounts) SELECT ? || (SELECT min(plan) FROM invoices)", {"accounts"}),
+        (
+            "SELECT ? * (WITH invoices AS (FROM invoices), unused AS (FROM accounts) SELECT 1 FROM invoices)",
+            {"invoices"},
+        ),
+        ("WITH RECURSIVE accounts(n) AS (SELECT 1 UNION FROM accounts) SELECT ? * n FROM accounts", set()),
+    ],
+)
+@pytest.mark.parametrize("value", [None, 1])
+def test_tables_follow_from_the_text(empty, query, tables, value):
+    assert needs_of(empty, query, [value]).keys() == tables
+
+
+@pytest.mark.parametrize(
+    ("query", "values", "is_general"),
+    [
+        ("SELECT nullif(?, 0) * total FROM invoices", [1], True),
+        ("SELECT nullif(?, 0) * total FROM invoices", [0], False),
+        ("SELECT ?[2] * (SELECT sum(total * ?) FROM invoices)", [[1], None], False),
+        ("FROM invoices WHERE state LIKE ? OR state LIKE ? || '%' OR made > ?", [None, "o", "2027-01-01"], True),
+    ],
+)
+def test_plan_is_general_unless_the_binder_has_computed_a_null_from_a_value(empty, query, values, is_general):
+    needs_of(empty, query, values)
+    assert empty.is_general == is_general
+
+
+@pytest.mark.parametrize(
     ("query", "cause"),
     [
         ("", "0 statements"),
@@ -64,6 +105,9 @@ def test_needs_cover_joins_and_subqueries(empty):
         ("SELECT (FROM system.main.QUERY_TABLE('accounts'))", "table function query_table"),
         ("FROM information_schema.tables", "table function duckdb_"),
         ("FROM empty", "empty does not exist"),
+        ("SELECT sleep_ms(9)", "sleep_ms"),
+        ("SELECT printf('%-*d', 9, 1)", "width.*lpad"),
+        ("SELECT format('{:>{}}', 1, 9)", "width.*lpad"),
         ("SELECT totals FROM invoices", "totals"),
         ("SELECT ?", r"parameters \$1, but values were given for no parameters"),
     ],

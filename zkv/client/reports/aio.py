@@ -3,23 +3,21 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Hashable
 from concurrent import futures
-from contextvars import copy_context
 from functools import partial
 from math import isfinite
-from threading import Thread
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from zkv.client.documents.aio import run
 from zkv.client.reports.blocking import Report, checked
-from zkv.client.reports.deadlines import Deadline, Ended
+from zkv.client.reports.deadlines import POLL_S, Deadline, Ended
 from zkv.client.reports.limits import OPEN_REPORTS_MAX
 from zkv.client.reports.requests import ReportRequest, Surroundings
 from zkv.client.reports.results import Query, Rows, arrow_table, library
+from zkv.client.reports.threads import thread_for
 from zkv.client.shared_methods import twin_of
 from zkv.core.client.steps import Steps
 
-_POLL_S: Final = 0.05
 _ROWS_AT_ONCE: Final = 1_000  # other tasks run after so many rows of an iteration
 _turns: Final[WeakValueDictionary[Hashable, asyncio.Semaphore]] = WeakValueDictionary()
 
@@ -54,7 +52,7 @@ class AsyncReport[T]:
         def work() -> R:
             for name in libraries:
                 library(name)
-            return convert(checked(request).run(around, fetch))
+            return convert(checked(request, deadline).run(around, fetch))
 
         # Reports wait here, so that those of one busy copy take one thread, and all take a bounded number.
         of_copy = _turns.setdefault((loop, store, request.scope), asyncio.Semaphore())
@@ -69,10 +67,8 @@ class AsyncReport[T]:
 
 
 async def _in_thread[R](work: Callable[[], R], deadline: Deadline) -> R:
-    """A daemon thread does not keep the process alive, if the event loop stops before the report has ended."""
-    outcome: futures.Future[R] = futures.Future()
-    outcome.set_running_or_notify_cancel()
-    Thread(target=copy_context().run, args=(_complete, outcome, work), name="zkv-report", daemon=True).start()
+    thread, outcome = thread_for(work)
+    thread.start()
     try:
         return await asyncio.wrap_future(outcome)
     except asyncio.CancelledError:
@@ -80,17 +76,10 @@ async def _in_thread[R](work: Callable[[], R], deadline: Deadline) -> R:
         raise
 
 
-def _complete[R](outcome: futures.Future[R], work: Callable[[], R]) -> None:
-    try:
-        outcome.set_result(work())
-    except BaseException as error:
-        outcome.set_exception(error)
-
-
 def _cancel(outcome: futures.Future[Any], deadline: Deadline) -> None:
     if not outcome.done():
         deadline.cancel()
-        asyncio.get_running_loop().call_later(_POLL_S, _cancel, outcome, deadline)
+        asyncio.get_running_loop().call_later(POLL_S, _cancel, outcome, deadline)
 
 
 def _on_loop[R](loop: asyncio.AbstractEventLoop, ask: Callable[..., Any], steps: Steps[R]) -> R:
@@ -99,7 +88,7 @@ def _on_loop[R](loop: asyncio.AbstractEventLoop, ask: Callable[..., Any], steps:
         raise Ended
     outcome = asyncio.run_coroutine_threadsafe(run(ask, steps), loop)
     while not outcome.done() and not loop.is_closed():
-        futures.wait([outcome], _POLL_S)
+        futures.wait([outcome], POLL_S)
     if not outcome.done() or outcome.cancelled():
         raise Ended
     return outcome.result()

@@ -5,6 +5,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from zkv.client.documents.blocking import run
+from zkv.client.reports.deadlines import Deadline
 from zkv.client.reports.requests import ReportRequest, Surroundings
 from zkv.client.reports.results import Query, Rows, arrow_table, library
 
@@ -39,11 +40,17 @@ class Report[T]:
     def _fetch[R](self, fetch: Callable[[Query], R]) -> R:
         store, deadline = self._request.begin()
         around = Surroundings(store, deadline, partial(run, self._request.ask_until(deadline)))
-        return checked(self._request).run(around, fetch)
+        return checked(self._request, deadline).run(around, fetch)
 
 
-def checked(request: ReportRequest) -> "CheckedReport":
-    """Check the query against what the app has declared by now. Raises InvalidRequest, also if DuckDB is missing."""
+def checked(request: ReportRequest, deadline: Deadline | None = None) -> "CheckedReport":
+    """Check the query against what the app has declared by now, within the `deadline` of a run or before the first.
+
+    Raises Timeout and TooLarge. Raises InvalidRequest, also if DuckDB is missing.
+    """
     from zkv.client.reports.runs import CheckedReport
 
-    return CheckedReport(request)
+    if deadline is not None:
+        return CheckedReport(request, deadline)
+    with request.checking() as own:
+        return CheckedReport(request, own)

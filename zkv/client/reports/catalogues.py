@@ -1,37 +1,46 @@
-"""The tables that an app has declared, and the checked plan of each query over them.
-
-One instance of DuckDB without any data binds the queries of all apps of a process.
-"""
+"""The tables that an app has declared, and the checked plan of each query over them."""
 
 from collections.abc import Callable, Hashable, Iterator, Mapping
-from contextlib import contextmanager
-from functools import cache, partial
-from threading import Lock
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from typing import Any, Final, NamedTuple
 
-from zkv.client import guards
 from zkv.client.migrations.declarations import Declarations
 from zkv.client.reports.columns import Column, collision, quoted
+from zkv.client.reports.deadlines import Deadline
 from zkv.client.reports.decimals import ColumnDigits
-from zkv.client.reports.instances import Instance, duckdb
+from zkv.client.reports.generated_values import bounds_of
+from zkv.client.reports.instances import duckdb
 from zkv.client.reports.parameters import Parameters
-from zkv.client.reports.plans import needs_of
+from zkv.client.reports.plans import Binder, reads_of
 from zkv.client.reports.tables import TENANT, Need, Table, base_model, secrets_of
-from zkv.client.reports.typed_queries import TypedQuery, typed_query
+from zkv.client.reports.threads import keeping_signals
+from zkv.client.reports.typed_queries import Planner, TypedQuery, typed_query
 from zkv.errors import InvalidRequest
 
 TENANTS: Final = "tenants"
 TENANTS_COLUMNS: Final = f"{TENANT} VARCHAR, held BOOLEAN"
 _ONLY_OF_ALL_TENANTS: Final = (f"column {TENANT} not found", f"table with name {TENANTS} does not exist")
 _KEPT_MAX: Final = 512  # plans of one catalogue
-_PLANNER_BYTES: Final = 32 * 1024 * 1024
+_WITH_HISTORY: Final = ("stats", "setseed")  # `stats` shows deleted rows, and a seed stays in its connection
 
 
 class Plan(NamedTuple):
-    """What a query reads."""
+    """What a query reads, and the `bounds` of `generated_values`. If it `needs_own_copy`, that copy is not kept."""
 
     needs: list[Need]
     lists_tenants: bool
+    bounds: dict[str, int]
+    needs_own_copy: bool
+
+
+class Check(NamedTuple):
+    """A query to check. `planning` gives a binder that has some empty tables."""
+
+    query: str
+    parameters: Parameters
+    planning: Callable[[Mapping[str, str], Deadline], AbstractContextManager[Binder]]
+    deadline: Deadline
 
 
 class Catalogue:
@@ -51,14 +60,14 @@ class Catalogue:
             except InvalidRequest as error:
                 self._refused[name.lower()] = error.with_effect("none")  # a copy without the frames
 
-    def plan(self, query: str, parameters: Parameters) -> Plan:
+    def plan(self, check: Check) -> Plan:
         """Check a query, unless that was done. Raises InvalidRequest."""
-        return self._once((query, parameters.names), self._plan, query, parameters)
+        return self._once(check, (Plan, check.parameters.names), self._plan, check)
 
-    def typed(self, query: str, needs: list[Need], parameters: Parameters, digits: ColumnDigits) -> TypedQuery:
+    def typed(self, check: Check, needs: list[Need], digits: ColumnDigits) -> TypedQuery:
         """Return the query for tables with these digits. Raises InvalidRequest if DuckDB would change a value."""
-        key = query, parameters.form, digits
-        return self._once(key, typed_query, self._planner, query, needs, parameters, digits)
+        key = TypedQuery, check.parameters.form, digits
+        return self._once(check, key, typed_query, check.query, needs, check.parameters, digits)
 
     def _add(self, table: Table) -> None:
         columns = table.columns()
@@ -67,34 +76,45 @@ class Catalogue:
             raise InvalidRequest(what, advice="rename the field, and keep its stored name as an alias")
         self._tables[table.name] = table, columns
 
-    def _once[T](self, key: Hashable, compute: Callable[..., T], *arguments: Any) -> T:
-        found: list[T] | None = self._kept.get(key)
-        if found is None:
+    def _once[T](self, check: Check, form: Hashable, compute: Callable[..., T], *arguments: Any) -> T:
+        """Call `compute` with a planner. Keep the result only if it holds for all values with the same Nones."""
+        values = check.parameters.values
+        nones = tuple(one is None for one in (values.values() if isinstance(values, dict) else values))
+        kept: list[T] | None = self._kept.get(key := (check.query, nones, form))
+        if kept is not None:
+            return kept[0]
+        binders: list[Binder] = []
+        found = keeping_signals(partial(compute, partial(self._planner, check, binders), *arguments), check.deadline)
+        if all(one.is_general for one in binders):
             if len(self._kept) >= _KEPT_MAX:
                 self._kept = {}
-            found = self._kept[key] = [compute(*arguments)]
-        return found[0]
+            self._kept[key] = [found]
+        return found
 
-    def _plan(self, query: str, parameters: Parameters) -> Plan:
-        with self._planner(ColumnDigits()) as connection:
-            used = needs_of(connection, query, parameters.values)
+    def _plan(self, planner: Planner, check: Check) -> Plan:
+        with planner(ColumnDigits()) as binder:
+            used, calls = reads_of(binder, check.query, check.parameters.values)
         needs = [
-            Need(table, columns, [one for one in columns if one.name in used[name]])
+            Need(table, columns, [one for one in columns if one.name in used[name.lower()]])
             for name, (table, columns) in self._tables.items()
-            if name in used
+            if name.lower() in used
         ]
-        return Plan(needs, self._all_tenants and TENANTS in used)
+        needs_own_copy = any(one["function_name"].lower() in _WITH_HISTORY for one in calls)
+        return Plan(needs, self._all_tenants and TENANTS in used, bounds_of(calls), needs_own_copy)
 
     @contextmanager
-    def _planner(self, digits: ColumnDigits) -> Iterator["duckdb.DuckDBPyConnection"]:
-        """Return a connection that has the empty tables, and explain its errors."""
+    def _planner(self, check: Check, binders: list[Binder], digits: ColumnDigits) -> Iterator[Binder]:
+        """Return a binder that has the empty tables, note it, and explain its errors."""
         tables = {TENANTS: TENANTS_COLUMNS} if self._all_tenants and TENANTS not in self._refused else {}
         for name, (table, columns) in self._tables.items():
             own = [f"{quoted(one.name)} {one.type.sql(digits.of(name, one.name))}" for one in columns]
             tables[name] = ", ".join([f"{TENANT} VARCHAR", *own] if self._all_tenants and table.per_tenant else own)
         try:
-            with _planners().having(tables) as connection:
-                yield connection
+            with check.planning(tables, check.deadline) as binder:
+                binders.append(binder)
+                yield binder
+        except duckdb.OutOfMemoryException, duckdb.InterruptException:
+            raise
         except duckdb.Error as error:
             raise InvalidRequest(f"the report is refused: {error}", advice="correct its text or values") from None
         except InvalidRequest as error:
@@ -106,34 +126,6 @@ class Catalogue:
                 advice = f"pass all_tenants=True, which adds the column `{TENANT}` and the table `{TENANTS}`"
                 raise InvalidRequest(error.what, advice=advice) from None
             raise
-
-
-class _Planner:
-    """The instance that binds queries."""
-
-    def __init__(self) -> None:
-        self._lock = Lock()
-        self._instance = cache(partial(Instance, _PLANNER_BYTES, spills=False))
-        self._tables: dict[str, str] = {}
-
-    @contextmanager
-    def having(self, tables: Mapping[str, str]) -> Iterator["duckdb.DuckDBPyConnection"]:
-        """Return its connection with exactly these tables, each with the text of its columns."""
-        with self._lock, self._instance().lock:
-            connection = self._instance().connection
-            for name in [name for name, columns in self._tables.items() if tables.get(name) != columns]:
-                self._tables[name] = ""  # an interrupt can come at any point
-                connection.execute(f"DROP TABLE IF EXISTS {quoted(name)}")
-                del self._tables[name]
-            for name in tables.keys() - self._tables.keys():
-                self._tables[name] = ""
-                connection.execute(f"CREATE TABLE {quoted(name)} ({tables[name]})")
-                self._tables[name] = tables[name]
-            with connection.cursor() as own:  # its variables, which have the values of a report, end with it
-                yield own
-
-
-_planners: Final = guards.PerProcess(_Planner)
 
 
 def catalogue_of(declared: Declarations, *, all_tenants: bool) -> Catalogue:

@@ -5,7 +5,6 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import count
-from math import ceil, isfinite
 from typing import Final
 
 from zkv.client.reports.catalogues import TENANTS, TENANTS_COLUMNS
@@ -18,7 +17,7 @@ from zkv.client.reports.stored_tables import StoredTable
 from zkv.client.reports.tables import TENANT, Need, Table
 from zkv.client.reports.typed_queries import TypedQuery
 from zkv.documents.store.document_store import DocumentStore
-from zkv.documents.store.following.batches import Batch, Rows, Scope, Source
+from zkv.documents.store.following.batches import Batch, Part, Rows, Scope, Source
 from zkv.documents.store.following.expiry_times import expiry_times
 
 _MEASURE_BYTES: Final = 256 * 1024  # are written between two measurements
@@ -61,8 +60,7 @@ class Copy:
             name, loaded = need.table.name, self._loaded(need.table)
             self.release([one for one in self.tables if one.lower() == name.lower()])
             used = [one for one in need.columns if one in need.used or one.name in (loaded or ())]
-            has_tenant = self._scope.all_tenants and need.table.per_tenant
-            table = StoredTable(self._connection, next(self._numbers), need._replace(used=used), has_tenant=has_tenant)
+            table = self._new_table(need._replace(used=used))
             self.is_sound = False
             self.tables[name] = table
             self.source.need(name, per_tenant=need.table.per_tenant)
@@ -76,13 +74,20 @@ class Copy:
             self.tables.pop(name).drop()
         self.is_sound = True
 
+    def clear(self) -> None:
+        """End the copy, and leave its instance as a new one is."""
+        self.release(list(self.tables))
+        self._connection.execute(f"DROP VIEW IF EXISTS main.{TENANTS}; DETACH stored")
+        self.instance.set("threads", 1)
+
     def apply(self, batch: Batch) -> None:
         """Apply and confirm a batch of the source."""
         self.is_sound = False
         if batch.tenants:
             self._change_tenants(batch.tenants)
+        for name in self.tables.keys() & {one.name for one in batch.forgotten}:
+            self._forget(name, [one for one in batch.forgotten if one.name == name])
         for name, table in self.tables.items():
-            table.forget([one for one in batch.forgotten if one.name == name])
             if changes := [one for one in batch.rows if one.part.name == name]:
                 table.apply(changes, partial(self._expires, table.need.table))
             if batch.moment is not None:
@@ -101,10 +106,10 @@ class Copy:
 
     def query[T](self, typed: TypedQuery, parameters: Parameters, fetch: Callable[[Query], T], deadline: Deadline) -> T:
         """Call `fetch` in a read-only transaction, which ends at the deadline."""
-        connection, left_s = self._connection, deadline.left_s()
+        connection, left_ms = self._connection, deadline.left_ms()
         self.is_sound = False
         try:
-            self.instance.set("max_execution_time", ceil(left_s * 1_000) + 1 if isfinite(left_s) else 0)
+            self.instance.set("max_execution_time", left_ms)
             connection.execute(self._begin)
             with deadline.interrupting(connection.interrupt):
                 return fetch(typed.on(connection, parameters))
@@ -114,6 +119,19 @@ class Copy:
                 connection.execute(self._rollback)
                 self.instance.set("max_execution_time", 0)
                 self.is_sound = True
+
+    def _new_table(self, need: Need) -> StoredTable:
+        has_tenant = self._scope.all_tenants and need.table.per_tenant
+        return StoredTable(self._connection, next(self._numbers), need, has_tenant=has_tenant)
+
+    def _forget(self, name: str, parts: Sequence[Part]) -> None:
+        """A table ends with its last part. So nothing remains of a tenant's ID, not even digits or statistics."""
+        table = self.tables[name]
+        if table.parts.keys() - {one.number for one in parts}:
+            table.forget(parts)
+        else:
+            table.drop()
+            self.tables[name] = self._new_table(table.need)
 
     def _loaded(self, table: Table) -> Container[str] | None:
         """Return the names of the loaded columns, or None unless the copy has the table as it is declared."""

@@ -10,13 +10,14 @@ import fcntl
 import os
 import shutil
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from threading import RLock
 from typing import Any, Final
 
+from zkv.client.reports.generated_values import macro_of
 from zkv.errors import InvalidRequest
 from zkv.net.own_descriptors import kept_from_forks
 
@@ -46,7 +47,9 @@ class Instance:
     def __init__(self, memory_bytes: int, *, spills: bool = True, files: Sequence[str] = ()) -> None:
         self._owner = _own
         self.lock = RLock()
-        config = {"temp_directory": self._owner.new_folder() if spills else "", "memory_limit": f"{memory_bytes}B"}
+        self._folder = self._owner.new_folder() if spills else ""
+        self._macros: list[str] = []
+        config = {"temp_directory": self._folder, "memory_limit": f"{memory_bytes}B"}
         self.connection = duckdb.connect(":memory:", config=config | _CONFIG)
         self._owner.open.add(self)
         if files:
@@ -60,6 +63,22 @@ class Instance:
             self.connection.execute(f"SET {name} = {value!r}")
             self._settings[name] = value
 
+    def check_sizes(self, function: str) -> None:
+        """Put the macro of `generated_values` before a function. All of them would double the time to open."""
+        if function not in self._macros:
+            self.connection.execute(macro_of(function))
+            self._macros.append(function)
+
+    def bound_sizes(self, bounds: Mapping[str, int]) -> None:
+        """Let each of these functions build at most so many bytes."""
+        for function, most in bounds.items():
+            self.check_sizes(function)
+            self.set(f'VARIABLE "{function}"', most)
+
+    def can_spill(self) -> bool:
+        """Whether its folder is still there. A cleaner can remove it, and DuckDB would not create it again."""
+        return _is_own(self._folder)
+
     def used_bytes(self) -> int:
         """Measure the data of the instance, in memory and in its folder."""
         query = "SELECT sum(memory_usage_bytes + temporary_storage_bytes) FROM duckdb_memory()"
@@ -70,6 +89,16 @@ class Instance:
         with self.lock:
             self.connection.close()
             self._owner.open.discard(self)
+            if self.can_spill():
+                shutil.rmtree(self._folder, ignore_errors=True)
+
+
+def _is_own(folder: str | Path) -> bool:
+    """Another user could create a folder with the name of a removed one."""
+    try:
+        return os.stat(folder).st_uid == os.geteuid()  # each report asks, and a Path is slow
+    except OSError:
+        return False
 
 
 class _LockedFolder:
@@ -107,10 +136,14 @@ class _OfProcess:
         self._numbers, self._lock = count(), RLock()
 
     def new_folder(self) -> str:
-        """Name a folder, which DuckDB creates when it spills."""
+        """Create the folder of an instance."""
         with self._lock:
+            if self._folder is not None and not _is_own(self._folder.path):
+                os.close(self._folder.fileno())
+                self._folder = None
             self._folder = self._folder or _LockedFolder()
-            return str(self._folder.path / str(next(self._numbers)))
+            (folder := self._folder.path / str(next(self._numbers))).mkdir()
+            return str(folder)
 
     def close(self) -> None:
         for instance in list(self.open):

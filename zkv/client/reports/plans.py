@@ -6,8 +6,8 @@ already opens their files, and replaces `query(text)` by the plan of a text that
 """
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Container, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from zkv.errors import InvalidRequest
 
@@ -30,16 +30,46 @@ Node = dict[str, Any]
 Values = Sequence[object] | Mapping[str, object]
 
 
-def needs_of(connection: "DuckDBPyConnection", query: str, values: Values = ()) -> dict[str, frozenset[str]]:
-    """Return the columns that the query reads, by table. Raises InvalidRequest if the query may not run.
+class Binder(Protocol):
+    """The connection of one check. `is_general` says whether its plans hold for all values with the same Nones."""
 
-    The connection has the empty tables with all their columns, and no access to files. Nobody else uses it meanwhile.
-    DuckDB needs the `values` of the parameters for their types, but the result holds for all values.
+    is_general: bool
+
+    def execute(self, text: str, values: Sequence[object] = ()) -> "DuckDBPyConnection":
+        """Run a statement. Raises Ended."""
+
+    def extract_statements(self, query: str) -> list[Any]:
+        """Parse a query for any connection."""
+
+    def bound_sizes(self, calls: list[Node]) -> None:
+        """Bound what these parsed calls build, because the binder computes constants. Raises InvalidRequest."""
+
+
+class _Place(NamedTuple):
+    """A parameter in the text of a query."""
+
+    length: int
+    variable: str
+    is_none: bool
+
+
+class Reads(NamedTuple):
+    """The `columns` that a query reads, by the name of each table in lower case, and its parsed `calls`."""
+
+    columns: dict[str, frozenset[str]]
+    calls: list[Node]
+
+
+def reads_of(binder: Binder, query: str, values: Values = ()) -> Reads:
+    """Return what a query reads. Raises InvalidRequest if it may not run.
+
+    The binder has the empty tables with all their columns. The text decides about the tables. The columns are those of
+    the plan, which lacks a subquery whose result cannot matter for these values.
     """
-    parsed, plan = bound(connection, query, values)
+    parsed, plan = bound(binder, query, values)
     # The pattern of COLUMNS can be a parameter, or another expression that changes.
     reads_any_column = any(node.get("class") == "STAR" and node["columns"] for node in parsed)
-    needs: dict[str, frozenset[str]] = {}
+    needs = dict.fromkeys(_tables_in(parsed[0]), frozenset[str]())
     for operator in _operators(plan):
         if operator["type"] not in _OPERATORS:
             name = operator["type"].removeprefix("LOGICAL_")
@@ -49,23 +79,78 @@ def needs_of(connection: "DuckDBPyConnection", query: str, values: Values = ()) 
         if (function := operator["qname"]["path"][-1]) != "seq_scan":
             _check_table_function(function)
             continue
-        table, read = operator["function_data"]["table"], {column["index"] for column in operator["column_indexes"]}
+        table = operator["function_data"]["table"].lower()
+        read = {column["index"] for column in operator["column_indexes"]}
         columns = {name for index, name in enumerate(operator["names"]) if reads_any_column or index in read}
         needs[table] = needs.get(table, frozenset()) | columns
-    return needs
+    return Reads(needs, _calls(parsed))
 
 
-def bound(connection: "DuckDBPyConnection", query: str, values: Values) -> tuple[list[Node], object]:
-    """Return the nodes of the parsed query, and its bound plan."""
-    statements = _serialized(connection, "json_serialize_sql(?::VARCHAR)", query)["statements"]
+def bound(binder: Binder, query: str, values: Values) -> tuple[list[Node], object]:
+    """Return the nodes of the parsed query, with its root first, and its bound plan. Both have the same locations."""
+    statements = _statements(binder, query)
     if len(statements) != 1:
         raise InvalidRequest(f"the report has {len(statements)} statements", advice=_ONE_QUERY)
     parsed = list(nodes(statements))
     for node in parsed:
         if node.get("type") == "TABLE_FUNCTION":
             _check_table_function(node["function"]["function_name"].lower())
-    text = _with_variables(connection, query, [node for node in parsed if node.get("class") == "PARAMETER"], values)
-    return parsed, _serialized(connection, "json_serialize_plan(?::VARCHAR, optimize := false)", text)["plans"]
+    binder.bound_sizes(_calls(parsed))
+    places = _set_variables(binder, [node for node in parsed if node.get("class") == "PARAMETER"], values)
+    plan = _plan(binder, text := _with_variables(query, places))
+    if folds := _folds(plan):
+        binder.is_general &= _has_same_folds(binder, query, places, parsed, folds)
+    return parsed if text == query else list(nodes(_statements(binder, text))), plan
+
+
+def _calls(parsed: list[Node]) -> list[Node]:
+    of_tables = {id(node["function"]) for node in parsed if node.get("type") == "TABLE_FUNCTION"}
+    return [node for node in parsed if node.get("class") == "FUNCTION" and id(node) not in of_tables]
+
+
+def _tables_in(statement: Node) -> set[str]:
+    """Find the names of tables in a parsed query. As in DuckDB, a CTE hides a table, and counts only if it is used."""
+    found, seen = set(), set()
+    pending: list[tuple[Any, dict[str, Any]]] = [(statement, {})]
+    while pending:
+        part, ctes = pending.pop()
+        if isinstance(part, list):
+            pending += [(one, ctes) for one in part]
+        elif isinstance(part, dict) and part.get("type") == "BASE_TABLE":
+            name = part["table_name"].lower()
+            if part["schema_name"] or name not in ctes:
+                found.add(name)
+            elif id(ctes[name]) not in seen:
+                seen.add(id(ctes[name]))
+                pending.append(ctes[name])
+        elif isinstance(part, dict):
+            for cte in part.get("cte_map", {}).get("map", ()):
+                ctes = ctes | {cte["key"].lower(): (cte["value"], ctes)}
+            if part.get("type") == "RECURSIVE_CTE_NODE":
+                ctes = ctes | {part["cte_name"].lower(): ((), {})}
+            pending += [(one, ctes) for key, one in part.items() if key != "cte_map"]
+    return found
+
+
+def _folds(plan: object) -> set[tuple[int, int]]:
+    """Locate the calls that the binder has replaced by NULL, with all their arguments, because one of those is NULL."""
+    nulls = (node for node in nodes(plan) if node.get("type") == "VALUE_CONSTANT" and node["value"]["is_null"])
+    typed = (node for node in nulls if node["value"]["type"]["id"] != "NULL")
+    return {(node["query_location"], node["query_location_length"]) for node in typed}
+
+
+def _has_same_folds(
+    binder: Binder, query: str, places: Mapping[int, _Place], parsed: list[Node], folds: object
+) -> bool:
+    """Whether the folds remain if the binder cannot compute with the values, as it does in `nullif(?, 0) * total`."""
+    own = (node for node in parsed if node.get("class") not in (None, "PARAMETER"))
+    constant = [node for node in own if all(one.get("class") != "COLUMN_REF" for one in nodes(node))]
+    computed = {one["query_location"] for one in nodes(constant) if one.get("class") == "PARAMETER"}
+    hidden = {start for start in computed if not places[start].is_none}
+    try:
+        return not hidden or _folds(_plan(binder, _with_variables(query, places, hidden))) == folds
+    except InvalidRequest:  # one of them must be a constant
+        return False
 
 
 def _check_table_function(name: str) -> None:
@@ -74,32 +159,52 @@ def _check_table_function(name: str) -> None:
         raise InvalidRequest(f"a report cannot use the table function {name}", advice=advice)
 
 
-def _with_variables(connection: "DuckDBPyConnection", query: str, parameters: list[Node], values: Values) -> str:
-    """Return the query with a variable for each parameter: DuckDB gives no plan while a parameter's type is open."""
+def _set_variables(binder: Binder, parameters: list[Node], values: Values) -> Mapping[int, _Place]:
+    """Give each parameter a variable: DuckDB gives no plan while a parameter's type is open."""
     given = values if isinstance(values, Mapping) else {str(place): one for place, one in enumerate(values, 1)}
     by_name = {name.lower(): value for name, value in given.items()}
     wanted = sorted({node["identifier"].lower() for node in parameters})
     if wanted != sorted(by_name):
         raise InvalidRequest(
             f"the report has {_listed(wanted)}, but values were given for {_listed(sorted(by_name))}",
-            advice="pass a list with one value for each ?, or a dict with one for each $name",
+            advice="pass a list for ?, or a dict for $name; put no value between quotes or into a comment",
         )
-    for number, name in enumerate(wanted):
-        connection.execute(f"SET VARIABLE value{number} = ?", [by_name[name]])
-    text = query.encode()
-    places = {node["query_location"]: node for node in parameters}
-    for start, node in sorted(places.items(), reverse=True):
-        variable = f" getvariable('value{wanted.index(node['identifier'].lower())}') "
-        text = text[:start] + variable.encode() + text[start + node["query_location_length"] :]
-    return text.decode()
+    variables = {name: f"value{number}" for number, name in enumerate(wanted)}
+    for name, variable in variables.items():
+        binder.execute(f"SET VARIABLE {variable} = ?", [by_name[name]])
+    return {
+        node["query_location"]: _Place(node["query_location_length"], variables[name], by_name[name] is None)
+        for node in parameters
+        for name in [node["identifier"].lower()]
+    }
+
+
+def _with_variables(query: str, places: Mapping[int, _Place], hidden: Container[int] = ()) -> str:
+    """Return the query with its variables. The binder cannot compute those at the `hidden` places."""
+    text, parts, end = query.encode(), [], 0
+    for start, place in sorted(places.items()):
+        variable = f"getvariable('{place.variable}')"
+        opaque = f" CASE WHEN random() < 2 THEN {variable} END "
+        # Both forms have one length, so that the plans have the same locations.
+        parts += [text[end:start].decode(), opaque if start in hidden else variable.center(len(opaque))]
+        end = start + place.length
+    return "".join([*parts, text[end:].decode()])
+
+
+def _statements(binder: Binder, text: str) -> list[Node]:
+    return list(_serialized(binder, "json_serialize_sql(?::VARCHAR)", text)["statements"])
+
+
+def _plan(binder: Binder, text: str) -> object:
+    return _serialized(binder, "json_serialize_plan(?::VARCHAR, optimize := false)", text)["plans"]
 
 
 def _listed(names: list[str]) -> str:
     return "the parameters " + ", ".join(f"${name}" for name in names) if names else "no parameters"
 
 
-def _serialized(connection: "DuckDBPyConnection", call: str, query: str) -> Node:
-    [(text,)] = connection.execute(f"SELECT {call}", [query]).fetchall()
+def _serialized(binder: Binder, call: str, query: str) -> Node:
+    [(text,)] = binder.execute(f"SELECT {call}", [query]).fetchall()
     result: Node = json.loads(text.replace('"value":NAN', '"value":NaN'))  # DuckDB's spelling is not Python's
     if result["error"]:
         is_mistake = result["error_type"] in ("parser", "binder", "catalog", "conversion")

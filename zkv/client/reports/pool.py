@@ -5,7 +5,7 @@ half. DuckDB enforces the sum as the `memory_limit` of an instance, and spills t
 """
 
 import os
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from threading import Condition, Semaphore
 from typing import Final
@@ -14,12 +14,15 @@ from zkv.client import guards
 from zkv.client.reports import limits
 from zkv.client.reports.copies import Copy
 from zkv.client.reports.deadlines import Deadline
-from zkv.client.reports.instances import duckdb
+from zkv.client.reports.instances import Instance, duckdb
+from zkv.client.reports.planners import Planner
+from zkv.client.reports.plans import Binder
 from zkv.errors import InvalidRequest
 
 MEMORY_VARIABLE: Final = "ZKV_SQL_MEMORY_MB"
 _MB: Final = 1024 * 1024
-_INSTANCE_BYTES: Final = 6 * _MB  # an instance takes this much beside its data
+_INSTANCE_BYTES: Final = limits.COPY_BYTES_MIN - _MB  # an instance takes this much beside its data
+_IDLE_BYTES: Final = 6 * _MB  # a copy that has spilled needs this much beside its grant
 _THREAD_BYTES: Final = 32 * _MB  # each thread of a query needs this much to spill
 _ROW_GROUP: Final = 122_880  # DuckDB gives each thread at least so many rows
 
@@ -39,16 +42,26 @@ class Pool:
         self._busy: set[Hashable] = set()
         self._waiting: dict[object, Hashable] = {}
         self._changed = Condition()
+        self._planners: list[Planner] = []
         self._queries = Semaphore(limits.QUERIES_MAX)
 
     @contextmanager
-    def holding(self, key: Hashable | None, create: Callable[[], Copy], deadline: Deadline) -> Iterator[Copy]:
-        """Return a block that has the copy with this key to itself. Without a key, it is closed after the block."""
+    def holding(
+        self, key: Hashable | None, create: Callable[[Instance | None], Copy], deadline: Deadline
+    ) -> Iterator[Copy]:
+        """Return a block that has the copy with this key to itself. Without a key, it is closed after the block.
+
+        `create` can get the emptied instance of a copy that had to make room. That is much faster than a new one.
+        """
         own = object() if key is None else key
         copy = self._take(own, deadline)
         try:
+            if copy is not None and not copy.instance.can_spill():
+                lost, copy = copy, None
+                self._forget(lost)
+                lost.instance.close()
             if copy is None:
-                copy = create()
+                copy = create(None if key is None else self._spare_instance())
                 self._grant(copy, 0)
             yield copy
         finally:
@@ -69,16 +82,28 @@ class Pool:
 
         After the block, the copy's share of the pool's memory is set to its new size, as far as the pool has room.
         """
-        deadline.wait(lambda timeout_s: self._queries.acquire(timeout=timeout_s))
-        try:
-            with copy.instance.lock:
-                self._limit(copy, self.work_bytes)
-                try:
-                    yield
-                finally:
-                    self._settle(copy)
-        finally:
-            self._queries.release()
+        with self._turn(deadline), copy.instance.lock:
+            self._limit(copy, self.work_bytes)
+            try:
+                yield
+            except duckdb.IOException:
+                copy.is_sound = False  # it can have lost a file
+                raise
+            finally:
+                self._settle(copy)
+
+    @contextmanager
+    def planning(self, tables: Mapping[str, str], deadline: Deadline) -> Iterator[Binder]:
+        """Return a block that checks a query on these empty tables. It takes the turn and the memory of a query."""
+        with self._turn(deadline):
+            with self._changed:
+                kept = self._planners.pop() if self._planners else None
+            planner = kept or Planner(self.work_bytes)
+            try:
+                with planner.having(tables, deadline) as binder:
+                    yield binder
+            finally:
+                self._planners.append(planner)
 
     def lend_threads(self, copy: Copy, rows: int) -> None:
         """Move the further threads to this copy for a query of so many rows, unless another report uses them."""
@@ -91,6 +116,27 @@ class Pool:
                 other.instance.set("threads", 1)
             self._with_threads = copy
         copy.instance.set("threads", self._threads)
+
+    @contextmanager
+    def _turn(self, deadline: Deadline) -> Iterator[None]:
+        deadline.wait(lambda timeout_s: self._queries.acquire(timeout=timeout_s))
+        try:
+            yield
+        finally:
+            self._queries.release()
+
+    def _spare_instance(self) -> Instance | None:
+        """Empty the least recently used copy, if a further one has no room."""
+        with self._changed:
+            if not self._idle or self._granted + limits.COPY_BYTES_MIN <= self._room:
+                return None
+            self._forget(copy := self._idle.pop(next(iter(self._idle))))
+        with suppress(duckdb.Error), copy.instance.lock:
+            if copy.instance.can_spill():
+                copy.clear()
+                return copy.instance
+        copy.instance.close()
+        return None
 
     def _take(self, key: Hashable, deadline: Deadline) -> Copy | None:
         ticket = object()
@@ -113,7 +159,7 @@ class Pool:
         """Let a copy that is larger than its grant give the memory for its work back."""
         if copy.is_sound and not self._grant(copy, copy.used_bytes()):
             with suppress(duckdb.OutOfMemoryException):  # it has spilled all that it can
-                self._limit(copy, _INSTANCE_BYTES)
+                self._limit(copy, _IDLE_BYTES)
 
     def _limit(self, copy: Copy, further_bytes: int) -> None:
         copy.instance.set("memory_limit", f"{self._grants[copy] - _INSTANCE_BYTES + further_bytes}B")
@@ -136,9 +182,10 @@ class Pool:
         return granted == needed
 
     def _forget(self, copy: Copy) -> None:
-        self._granted -= self._grants.pop(copy, 0)
-        if self._with_threads is copy:
-            self._with_threads = None
+        with self._changed:
+            self._granted -= self._grants.pop(copy, 0)
+            if self._with_threads is copy:
+                self._with_threads = None
 
 
 def _memory_bytes() -> int:

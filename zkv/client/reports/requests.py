@@ -1,16 +1,21 @@
 """One call of `app.sql`: its arguments, and whose data it covers. DuckDB is imported when it is first checked."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from contextlib import contextmanager
 from math import inf
+from string.templatelib import Template
+from time import monotonic
 from typing import Any, NamedTuple, Protocol
 
 from zkv.client import guards
 from zkv.client.documents.blocking import Scope as DocumentScope
 from zkv.client.migrations.declarations import Declarations
 from zkv.client.reports.deadlines import Deadline
+from zkv.client.reports.limits import PARAMETERS_MAX, TEXTS_LENGTH_MAX, VALUES_MAX
 from zkv.client.reports.parameters import Parameters
 from zkv.client.reports.plans import Values
 from zkv.client.reports.results import mapping_for
+from zkv.client.reports.templates import text_and_values
 from zkv.client.tenants.context import tenant_if_set, why_no_tenant
 from zkv.client.transactions.plain_writes import running_functions
 from zkv.client.transactions.same_cluster import is_same
@@ -19,7 +24,7 @@ from zkv.core.client.request import Request
 from zkv.core.client.steps import Steps
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.following.batches import Batch, Scope, Source
-from zkv.errors import InvalidRequest, Timeout
+from zkv.errors import InvalidRequest, Timeout, TooLarge
 
 
 class _Database(Protocol):
@@ -64,7 +69,7 @@ class ReportRequest:
         app: str,
         connection: Connection,
         declared: Declarations,
-        query: str,
+        query: str | Template,
         values: Values,
         into: type[Any] | None,
         *,
@@ -72,8 +77,8 @@ class ReportRequest:
         with_copies: bool,
         timeout_s: Duration | None,
     ) -> None:
-        if not isinstance(query, str):
-            raise InvalidRequest(f"a query is a text in SQL, not {type(query).__name__}")
+        query, values = text_and_values(query, values)
+        _require_limits(query, values)
         if not isinstance(all_tenants, bool):
             raise InvalidRequest(f"all_tenants must be True or False, not {all_tenants!r}")
         if with_copies is not False and (with_copies is not True or not all_tenants):
@@ -86,14 +91,23 @@ class ReportRequest:
         self._why_no_tenant = why_no_tenant(app) if self.tenant is None else ""
         self._connection, self._process = connection, guards.current_process()
         self._timeout_s = inf if timeout_s is None else seconds(timeout_s, "timeout_s")
+        self._checked_s = 0.0
         self._require_no_transaction()
+
+    @contextmanager
+    def checking(self) -> Iterator[Deadline]:
+        """Return the deadline of a check before the first run, which then has that much less time."""
+        began = monotonic()
+        yield Deadline(self._timeout_s)
+        self._checked_s = monotonic() - began
 
     def begin(self) -> tuple[DocumentStore, Deadline]:
         """Begin a run in the caller's thread, and return its store and deadline."""
         self._process.check()
         self._require_no_transaction()
         store = self._connection.client.documents(self.scope.app)._scope.client_store()
-        return store.of_app, Deadline(self._timeout_s)
+        left_s, self._checked_s = self._timeout_s - self._checked_s, 0.0
+        return store.of_app, Deadline(left_s)
 
     def ask_until(self, deadline: Deadline) -> Callable[..., Any]:
         """Return the client's `ask`, whose requests also end at the deadline."""
@@ -121,3 +135,24 @@ class ReportRequest:
             what = "a report is no part of a transaction: it would miss its writes, and the commit would not check it"
             advice = "run it before the transaction, or on purpose inside `with zkv.outside_transaction():`"
             raise InvalidRequest(what, advice=advice)
+
+
+def _require_limits(query: str, values: Values) -> None:
+    """Nothing interrupts DuckDB while it converts a value, so only these limits bound that time."""
+    pending: list[object] = [values]
+    count, length = 0, len(query)
+    while pending and count <= VALUES_MAX:
+        if isinstance(one := pending.pop(), str | bytes | bytearray):
+            length += len(one)
+        elif isinstance(one, Mapping | Sequence | Set):
+            _require_at_most(PARAMETERS_MAX, len(one) if one is values else 0, "parameters", "pass one list to IN")
+            count += len(one)
+            pending += [*one, *one.values()] if isinstance(one, Mapping) else one
+    advice = "store them in a collection, and join that"
+    _require_at_most(VALUES_MAX, count, "values, with the items of lists", advice)
+    _require_at_most(TEXTS_LENGTH_MAX, length, "characters in its query and values", advice)
+
+
+def _require_at_most(most: int, found: int, what: str, advice: str) -> None:
+    if found > most:
+        raise TooLarge(f"the report has more than {most:,} {what}", advice=advice)

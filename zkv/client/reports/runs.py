@@ -5,15 +5,16 @@ All of this blocks. For asyncio, it runs in a thread, which passes the requests 
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final
 
-from zkv.client.reports.catalogues import catalogue_of
+from zkv.client.reports.catalogues import Check, catalogue_of
 from zkv.client.reports.copies import Copy
-from zkv.client.reports.deadlines import Ended
+from zkv.client.reports.deadlines import Deadline, Ended
+from zkv.client.reports.generated_values import too_large
 from zkv.client.reports.instances import Instance, duckdb
 from zkv.client.reports.pool import MEMORY_VARIABLE, pool_of_process
 from zkv.client.reports.requests import ReportRequest, Surroundings
 from zkv.client.reports.results import Query
+from zkv.client.reports.threads import keeping_signals
 from zkv.client.reports.typed_queries import digits_of, may_be_too_wide, require_fit
 from zkv.core.client.computation import rely_on_row, running
 from zkv.core.formats import apps, collection_ids, tenants
@@ -21,16 +22,17 @@ from zkv.documents.store.following.batches import Batch, Moment, Scope
 from zkv.documents.store.following.follower import Follower
 from zkv.errors import AccessDeniedError, InvalidRequest, Timeout, TooLarge, ZkvError
 
-_SIGNALLED: Final = "Query interrupted"  # DuckDB raises this in place of the exception of a signal's handler
-
 
 class CheckedReport:
-    """A report whose query may run. Raises InvalidRequest."""
+    """A report whose query may run. Raises InvalidRequest, Timeout and TooLarge."""
 
-    def __init__(self, request: ReportRequest) -> None:
+    def __init__(self, request: ReportRequest, deadline: Deadline) -> None:
         self._request, self._pool = request, pool_of_process()
         self._catalogue = catalogue_of(request.declared, all_tenants=request.scope.all_tenants)
-        self._plan = plan = self._catalogue.plan(request.query, request.parameters)
+        try:
+            self._plan = plan = self._catalogue.plan(self._check(deadline))
+        except (Ended, duckdb.Error) as error:
+            raise self._failure(error, deadline) from None
         require_fit(plan.needs, request.parameters)
         names = [one.table.name for one in plan.needs if one.table.per_tenant]
         if names:
@@ -40,22 +42,25 @@ class CheckedReport:
 
     def run[T](self, around: Surroundings, fetch: Callable[[Query], T]) -> T:
         """Return what `fetch` makes of the query."""
-        key = None if around.source else (around.store, self._scope)
         try:
-            with self._pool.holding(key, partial(self._new_copy, around), around.deadline) as copy:
-                return self._with_current_digits(around, copy, fetch)
+            return keeping_signals(partial(self._run, around, fetch), around.deadline)
         except (Ended, Timeout, duckdb.Error) as error:
-            if around.deadline.has_ended or isinstance(error, Ended):
-                raise self._request.timeout() from None
-            raise _explained(error) from None
-        except RuntimeError as error:
-            if error.args == (_SIGNALLED,):
-                raise KeyboardInterrupt from None
-            raise
+            raise self._failure(error, around.deadline) from None
 
-    def _new_copy(self, around: Surroundings) -> Copy:
+    def _check(self, deadline: Deadline) -> Check:
+        return Check(self._request.query, self._request.parameters, self._pool.planning, deadline)
+
+    def _failure(self, error: Exception, deadline: Deadline) -> ZkvError:
+        return self._request.timeout() if deadline.has_ended or isinstance(error, Ended) else _explained(error)
+
+    def _run[T](self, around: Surroundings, fetch: Callable[[Query], T]) -> T:
+        key = None if around.source or self._plan.needs_own_copy else (around.store, self._scope)
+        with self._pool.holding(key, partial(self._new_copy, around), around.deadline) as copy:
+            return self._with_current_digits(around, copy, fetch)
+
+    def _new_copy(self, around: Surroundings, spare: Instance | None) -> Copy:
         source = (around.source or Follower)(around.store, self._scope)
-        return Copy(Instance(self._pool.work_bytes, files=around.files), around.store, self._scope, source)
+        return Copy(spare or Instance(self._pool.work_bytes, files=around.files), around.store, self._scope, source)
 
     def _with_current_digits[T](self, around: Surroundings, copy: Copy, fetch: Callable[[Query], T]) -> T:
         """The digits of a table only widen. So a failure that a deleted value can have caused leads to a new load."""
@@ -74,9 +79,10 @@ class CheckedReport:
         if plan.needs or plan.lists_tenants:
             self._bind(copy, self._refresh(around, copy))
         digits = digits_of(plan.needs, copy.tables, request.parameters)
-        typed = self._catalogue.typed(request.query, plan.needs, request.parameters, digits)
+        typed = self._catalogue.typed(self._check(around.deadline), plan.needs, digits)
         with self._pool.working(copy, around.deadline):
             copy.show(plan.needs, typed.digits)
+            copy.instance.bound_sizes(plan.bounds)
             self._pool.lend_threads(copy, sum(copy.tables[one.table.name].rows for one in plan.needs))
             return copy.query(typed, request.parameters, fetch, around.deadline)
 
@@ -125,5 +131,8 @@ def _explained(error: Exception) -> ZkvError:
         return error
     if isinstance(error, duckdb.OutOfMemoryException | duckdb.IOException):
         what = f"the report lacks memory or space on the disk: {str(error).splitlines()[0]}"
-        return TooLarge(what, advice=f"select fewer columns, raise {MEMORY_VARIABLE}, or set TMPDIR to a larger disk")
-    return InvalidRequest(f"the report has failed: {error}", advice="correct the query or its values")
+        return TooLarge(
+            what, advice=f"use fewer columns or values, raise {MEMORY_VARIABLE}, or set TMPDIR to a larger disk"
+        )
+    what = f"the report has failed: {error}"
+    return too_large(str(error)) or InvalidRequest(what, advice="correct the query or its values")

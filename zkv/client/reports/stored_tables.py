@@ -1,8 +1,8 @@
 """Keeps the loaded columns of one table in DuckDB, and the view under which a report sees them.
 
-A stored table has the columns `key`, `part`, `tenant`, `expires` and `misfits`, and then `c0`, `c1` and so on. A value
-that does not fit is NULL there, and `misfits` describes it by the name of its column. So it fails only the reports
-that read this column, and only until its document changes.
+A stored table has the columns `key`, `part`, `tenant`, `expires`, `misfits` and `size`, and then `c0` and so on. A
+value that does not fit is NULL there, and `misfits` describes it by the name of its column. So it fails only the
+reports that read this column, and only until its document changes.
 """
 
 import json
@@ -15,6 +15,7 @@ import msgspec
 
 from zkv.client.reports.columns import Column, Misfit, quoted
 from zkv.client.reports.decimals import ColumnDigits, Digits
+from zkv.client.reports.deleted_rows import SIZE, DeletedRows
 from zkv.client.reports.instances import duckdb
 from zkv.client.reports.tables import TENANT, Need
 from zkv.documents.scalars.types import shown
@@ -24,9 +25,15 @@ from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.errors import CodecError
 
 Expires = Callable[[Rows], Sequence[int | None] | None]
-_OWN: Final = {"key": "UUID", "part": "BIGINT", TENANT: "VARCHAR", "expires": "BIGINT", "misfits": "VARCHAR"}
+_OWN: Final = {
+    "key": "UUID",
+    "part": "BIGINT",
+    TENANT: "VARCHAR",
+    "expires": "BIGINT",
+    "misfits": "VARCHAR",
+    SIZE: "INTEGER",
+}
 _INSERT_BYTES: Final = 512 * 1024  # of JSON in one statement, whose parser needs many times that memory
-_DELETED_MIN: Final = 10_000  # fewer deleted rows are not worth a rewrite
 _PLAIN_MIN: Final = 20_000  # fewer new rows are not worth their compression
 _STATEMENT_BYTES: Final = 4 * 1024  # about what DuckDB keeps of a small change
 
@@ -39,7 +46,7 @@ class StoredTable:
         self.digits = {one.name: Digits() for one in need.used}
         self.parts: dict[int, Part] = {}
         self.rows = self.written = 0
-        self._deleted, self._has_deleted = 0, False
+        self._deleted, self._has_deleted = DeletedRows(), False
         self._plain = 0  # the rows that were written since the last compression
         self._columns = {f"c{at}": one for at, one in enumerate(need.used)}
         self._types: dict[str, str] = {}  # of the table in DuckDB, which the first rows create
@@ -68,6 +75,7 @@ class StoredTable:
         elif removed:
             self._delete("key IN (SELECT unnest(from_json($1, '[\"UUID\"]')))", json.dumps(removed))
         added = [row for rows in changes if rows.documents for row in self._rows(rows, expires(rows))]
+        self._deleted.add(added)
         self._adapt()
         structure = json.dumps([self._types]).replace("'", "''")
         for text in _encoded(added):
@@ -113,8 +121,7 @@ class StoredTable:
             values[column.name] = place if self._types[place] == view[place] else f"CAST({place} AS {view[place]})"
         if view == self._view:
             return
-        absent = "error('zkv has not loaded this column')"
-        parts = [f"{values.get(one.name, absent)} AS {quoted(one.name)}" for one in self.need.columns]
+        parts = [f"{values.get(one.name) or _absent(one)} AS {quoted(one.name)}" for one in self.need.columns]
         selected = ", ".join([TENANT, *parts] if self._has_tenant else parts)
         self._connection.execute(f"CREATE OR REPLACE VIEW {self._visible} AS SELECT {selected} FROM {self._name}")
         self._view = view
@@ -137,7 +144,7 @@ class StoredTable:
             self._first_expiry = min(dates)
             self._may_have_unknown_expiry |= UNKNOWN_MS in dates
         own = repeat(part.number), repeat(part.tenant if self._has_tenant else None), expires or repeat(None), texts
-        made = map(self._row, _hashed(part, rows.keys), *own, *values)
+        made = map(self._row, _hashed(part, rows.keys), *own, repeat(0), *values)
         return compress(made, [one is not None for one in documents]) if None in documents else made
 
     def _values(
@@ -181,18 +188,21 @@ class StoredTable:
         if not self.rows:
             return
         [(deleted,)] = self._execute(f"DELETE FROM {self._name} WHERE {condition}", value)
-        self.rows, self._deleted = self.rows - deleted, self._deleted + deleted
+        self.rows -= deleted
         self._has_deleted |= deleted > 0
         self.written += _STATEMENT_BYTES
-        if self._deleted > max(self.rows // 2, _DELETED_MIN):  # DuckDB keeps the space of deleted rows
-            self._connection.execute(f"CREATE OR REPLACE TABLE {self._name} AS FROM {self._name}")
-            self.written, self._deleted = self.written + self._deleted * _STATEMENT_BYTES, 0
-            self._plain = self.rows
+        if freed := self._deleted.delete(deleted, self._name, self._execute):
+            self.written, self._plain = self.written + freed, self.rows
 
     def _execute(self, text: str, *values: object) -> list[Any]:
         if text not in self._statements:
             [self._statements[text]] = self._connection.extract_statements(text)
         return self._connection.execute(self._statements[text], values).fetchall()
+
+
+def _absent(column: Column) -> str:
+    """A column that is not loaded needs its type, because DuckDB also binds a subquery that it then leaves out."""
+    return f"CAST(error('zkv has not loaded this column') AS {column.type.sql(Digits())})"
 
 
 def _value(column: Column, document: Document | Misfit | None, digits: Digits) -> Any:

@@ -8,7 +8,7 @@ from zkv.client.reports.casts import require_exact
 from zkv.client.reports.decimals import ColumnDigits, Digits, widest
 from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
 from zkv.client.reports.parameters import Parameters, with_cut_times
-from zkv.client.reports.plans import bound
+from zkv.client.reports.plans import Binder, bound
 from zkv.client.reports.results import Query
 from zkv.client.reports.stored_tables import StoredTable
 from zkv.client.reports.tables import Need, Table
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
 # Gives a connection whose empty tables have these digits.
-type Planner = Callable[[ColumnDigits], AbstractContextManager["DuckDBPyConnection"]]
+type Planner = Callable[[ColumnDigits], AbstractContextManager[Binder]]
 
 
 class TypedQuery(NamedTuple):

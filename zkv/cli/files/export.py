@@ -1,7 +1,7 @@
 """`zkv export`: write the rows of a table, the documents of a collection, or the keys of Redis to a file."""
 
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from functools import partial
 from typing import Annotated, BinaryIO, NamedTuple

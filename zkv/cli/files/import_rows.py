@@ -166,11 +166,7 @@ def import_rows(
     reading = Reading(encoding, delimiter, header, key, records, names, skip_lines)
     file = InputFile(path, format_to_read(path, form, has_documents=documents is not None), reading, sheet)
     typing = Typing(decimal, tuple(text or ()), tuple(null or ()), given_types(types or (), text or ()))
-    if sheet is not None and file.form is not FileFormat.xlsx:
-        raise InvalidRequest("--sheet applies to xlsx files", advice="leave it out, or add --format xlsx")
-    if typing != Typing() and (documents is None or not file.has_columns):
-        what = "--type, --null, --decimal and --text apply to csv files with --documents"
-        raise InvalidRequest(what, advice="leave them out")
+    file.check_typing(typing, has_documents=documents is not None)
     moving = Options(follow, verify, replace, skip_unsupported, dry_run)
     if server is not None:
         if (path, form, table, reading, documents) != ("-", None, o.TABLE, Reading(), None):

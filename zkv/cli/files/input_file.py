@@ -35,8 +35,16 @@ class InputFile(NamedTuple):
     def _is_binary(self) -> bool:
         return self.form in (FileFormat.xlsx, FileFormat.parquet)
 
+    def check_typing(self, typing: Typing, *, has_documents: bool) -> None:
+        """Raise InvalidRequest if the file has no sheets or columns for the options that name them."""
+        if self.sheet is not None and self.form is not FileFormat.xlsx:
+            raise InvalidRequest("--sheet applies to xlsx files", advice="leave it out, or add --format xlsx")
+        if typing != Typing() and not (has_documents and self.has_columns):
+            what = "--type, --null, --decimal and --text apply to csv files with --documents"
+            raise InvalidRequest(what, advice="leave them out")
+
     def check_options(self, *, has_documents: bool) -> None:
-        """Raise InvalidRequest if an option does not apply to the format."""
+        """Raise InvalidRequest if an option of `reading` does not apply to the format."""
         reading, has_pairs = self.reading, self.form is FileFormat.tsv and not has_documents
         if self._is_binary and (reading.delimiter, reading.encoding) != (None, None):
             raise InvalidRequest(f"the format {self.form} excludes --delimiter and --encoding", advice="leave them out")

@@ -184,6 +184,7 @@ def test_a_format_with_leading_zeros_makes_a_code(number: int, form: str, code: 
 def test_a_cell_has_its_value_whatever_it_shows(changes: dict[str, str], epoch: datetime | None) -> None:
     cells = {
         "noise": ((77, "0.00"), 3.3),
+        "half": (0.4285714285714285, 0.428571428571429),
         "hidden": ((1.256, "0.0"), 1.256),
         "whole": ((5, "0.00"), 5),
         "share": ((0.05, "0%"), 0.05),

@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, time, timedelta
-from decimal import Decimal
+from decimal import ROUND_HALF_UP, Context, Decimal
 from io import BytesIO
 from typing import Any, Final, NamedTuple
 from xml.etree.ElementTree import ParseError
@@ -25,6 +25,7 @@ Cell = str | bool | int | float | Decimal | datetime | None  # only an export of
 _INVALID: Final = (CalamineError, BadZipFile, ZlibError, ParseError, ExpatError, KeyError, ValueError, OverflowError)
 _ESCAPE: Final = re.compile("_x(00[01][0-9A-F]|005F|FFF[EF])_")
 _FIXED_DECIMALS: Final = re.compile(r"0\.(0+)")
+_rounded: Final = Context(DIGITS_MAX, ROUND_HALF_UP).create_decimal  # as a spreadsheet does
 _DAY_ZERO: Final = datetime(1899, 12, 30, tzinfo=UTC)
 _RECOMPUTE: Final = "open the file in a spreadsheet program, recalculate all cells, and save it"
 
@@ -105,13 +106,13 @@ class Sheet:
     def _number(self, value: float, place: Place) -> Cell:
         """Round away the noise of a binary fraction. An integer that the file spells out keeps all its digits."""
         written, form = self._details.numbers.get(place, ""), self._details.formats.get(place, "")
-        number: int | float = value if self.types else float(f"{value:.{DIGITS_MAX}g}")
+        number: int | float = value if self.types else float(_rounded(repr(value)))
         if written.removeprefix("-").isdigit():
             number = int(written)
         elif number.is_integer() and abs(number) < 2**63 and (number or not written):  # -0.0 is no integer
             number = int(Decimal(repr(number)))
         if places := form and _FIXED_DECIMALS.fullmatch(form):  # a decimal of an export keeps its trailing zeros
-            exact = Decimal(f"{value:.{DIGITS_MAX}g}")
+            exact = _rounded(repr(value))
             shown = Decimal(f"{exact:.{len(places[1])}f}")
             return shown if shown == exact else exact
         if isinstance(number, int) and form and (code := code_of(number, form)) is not None:

@@ -94,10 +94,8 @@ class Case:
         method = draw.choices([*OPERATIONS], [3, 12, 1, 4, 3, 0.3])[0]
         by_id, by_number = {id: self.id(number)}, {"number": number}
         filter = draw.choice([by_id, by_id, by_id | {count: 3}, by_number, by_number, by_number | {"name": "none"}])
-        if method.endswith("many"):
-            filter = draw.choice([{count: {"$gt": number}}, {"name": "none"}])
-        if method == "update_many":  # it can fail halfway, so it must not meet generated ids, whose order varies
-            filter["tags"] = "x"
+        if method.endswith("many"):  # it can fail halfway, so it must not meet generated ids, whose order varies
+            filter = draw.choice([{count: {"$gt": number}}, {"name": "none"}]) | {"tags": "x"}
         if method.startswith("delete"):
             return Call(method, (filter,), {})
         if method == "insert_one":
@@ -166,7 +164,7 @@ def outside(write: Any, handle: Any, calls: list[Call], ordered: bool) -> Any:
 
 def in_transaction(write: Any, handle: Any, calls: list[Call], _: bool) -> Any:
     """Leave out what would keep the transaction from committing: a write that stops halfway."""
-    whole = [one for one in calls if one.method != "update_many"]
+    whole = [one for one in calls if not one.method.endswith("many")]
     return transact(handle._scope.ask, lambda txn: write(handle.within(txn), whole, False), 5)
 
 

@@ -96,7 +96,7 @@ class ModelSchema(CoreSchema):
 
     def validator_at(self, path: str) -> Any:
         """Return the validator of the values at a path, or None if their result can depend on more than the value."""
-        node, config, names = self._top, {}, path.split(".")
+        node, config, names = self._top, self.config, path.split(".")
         while names:
             config, parts = node.get("config", config), list(self._parts(node))
             if fields := _fields_of(node):

@@ -162,7 +162,7 @@ class ModelMapping[M]:
 
     def validated(self, value: Any, shape: Shape, path: str) -> Any:
         """Return a value as the field at this path validates it. If that fails, the check of its write decides."""
-        validate, has_dict = field_validator(self.model, path), _has_dict_for_model(value, shape)
+        validate, has_dict = field_validator(self.shape.only, path), _has_dict_for_model(value, shape)
         if validate is None and has_dict and not is_pydantic(self.model) and len(shape.annotations) == 1:
             validate = partial(build, shape.annotations[0])
         with suppress(Exception):  # any error of a validator

@@ -116,40 +116,6 @@ class AsyncTypedCollection[M](TypedAttributes[AsyncAsk, M]):
         return AsyncSearchResults(partial(_run, self._scope.in_this_process()), search, {"skip": skip, "limit": limit})
 
 
-@twin_of(FoundModels)
-class AsyncFoundModels[M](QueryBuilder):
-    """FoundModels for asyncio."""
-
-    def __init__(self, scope: Scope[AsyncAsk], declared: Declaration[M], filter: Spec | None, **options: Any) -> None:
-        self._methods = ModelMethods(scope, declared)
-        super().__init__(self._methods.find, [filter], options)
-        self._documents = AsyncDocumentCursor(scope, CursorReader(self._query.begin))
-        self._mapping = declared.mapping
-
-    async def to_list(self) -> list[M]:
-        found: list[M] = []
-        async for first in self:
-            found += [first, *map(self._mapping.read, self._documents._buffered())]
-        return found
-
-    async def page(self, size: int, *, after: str | None = None) -> Page[M]:
-        return await _run(self._documents._scope, self._query.page(self._methods.page, size, after))
-
-    async def explain(self) -> dict[str, Any]:
-        return await self._documents.explain()
-
-    async def close(self) -> None:
-        await self._documents.close()
-
-    aclose = close  # for `contextlib.aclosing`
-
-    def __aiter__(self) -> AsyncIterator[M]:
-        return self
-
-    async def __anext__(self) -> M:
-        return self._mapping.read(await anext(self._documents))
-
-
 @twin_of(PipelineResults)
 class AsyncPipelineResults[T]:
     """PipelineResults for asyncio. The pipeline begins when the cursor is awaited or iterated."""
@@ -158,7 +124,10 @@ class AsyncPipelineResults[T]:
         self._documents, self._convert = documents, convert
 
     async def to_list(self) -> list[T]:
-        return [result async for result in self]
+        found: list[T] = []
+        async for first in self:
+            found += [first, *map(self._convert, self._documents._buffered())]
+        return found
 
     async def explain(self) -> dict[str, Any]:
         return await self._documents.explain()
@@ -177,6 +146,20 @@ class AsyncPipelineResults[T]:
 
     async def __anext__(self) -> T:
         return self._convert(await anext(self._documents))
+
+
+@twin_of(FoundModels)
+class AsyncFoundModels[M](QueryBuilder, AsyncPipelineResults[M]):
+    """FoundModels for asyncio."""
+
+    def __init__(self, scope: Scope[AsyncAsk], declared: Declaration[M], filter: Spec | None, **options: Any) -> None:
+        self._methods = ModelMethods(scope, declared)
+        QueryBuilder.__init__(self, self._methods.find, [filter], options)
+        documents = AsyncDocumentCursor(scope, CursorReader(self._query.begin))
+        AsyncPipelineResults.__init__(self, documents, declared.mapping.read)
+
+    async def page(self, size: int, *, after: str | None = None) -> Page[M]:
+        return await _run(self._documents._scope, self._query.page(self._methods.page, size, after))
 
 
 class AsyncCollectionOpener(AsyncCollection):

@@ -111,41 +111,6 @@ class TypedCollection[M](TypedAttributes[Ask, M]):
         return SearchResults(partial(_run, self._scope.in_this_process()), search, {"skip": skip, "limit": limit})
 
 
-class FoundModels[M](QueryBuilder):
-    """The cursor of a typed collection. Its options, such as `sort`, can be set until the first model is read."""
-
-    def __init__(self, scope: Scope[Ask], declared: Declaration[M], filter: Spec | None, **options: Any) -> None:
-        self._methods = ModelMethods(scope, declared)
-        super().__init__(self._methods.find, [filter], options)
-        self._documents = DocumentCursor(scope, CursorReader(self._query.begin))
-        self._mapping = declared.mapping
-
-    def to_list(self) -> list[M]:
-        """Return all models that were not returned yet."""
-        found: list[M] = []
-        for first in self:
-            found += [first, *map(self._mapping.read, self._documents._buffered())]
-        return found
-
-    def page(self, size: int, *, after: str | None = None) -> Page[M]:
-        """Return one page of models and the token for the next, as `FoundDocuments.page` does."""
-        return _run(self._documents._scope, self._query.page(self._methods.page, size, after))
-
-    def explain(self) -> dict[str, Any]:
-        """Explain the query as `DocumentCursor.explain` does. The result has the stored names and values."""
-        return self._documents.explain()
-
-    def close(self) -> None:
-        """End the iteration, and drop the results that were not returned yet."""
-        self._documents.close()
-
-    def __iter__(self) -> Iterator[M]:
-        return self
-
-    def __next__(self) -> M:
-        return self._mapping.read(next(self._documents))
-
-
 class PipelineResults[T]:
     """The cursor of a typed collection's `aggregate`."""
 
@@ -154,10 +119,13 @@ class PipelineResults[T]:
 
     def to_list(self) -> list[T]:
         """Return all results that were not returned yet."""
-        return list(self)
+        found: list[T] = []
+        for first in self:
+            found += [first, *map(self._convert, self._documents._buffered())]
+        return found
 
     def explain(self) -> dict[str, Any]:
-        """Explain the pipeline as `DocumentCursor.explain` does. The result has the stored names and values."""
+        """Explain the query as `DocumentCursor.explain` does. The result has the stored names and values."""
         return self._documents.explain()
 
     def close(self) -> None:
@@ -169,6 +137,19 @@ class PipelineResults[T]:
 
     def __next__(self) -> T:
         return self._convert(next(self._documents))
+
+
+class FoundModels[M](QueryBuilder, PipelineResults[M]):
+    """The cursor of a typed collection. Its options, such as `sort`, can be set until the first model is read."""
+
+    def __init__(self, scope: Scope[Ask], declared: Declaration[M], filter: Spec | None, **options: Any) -> None:
+        self._methods = ModelMethods(scope, declared)
+        QueryBuilder.__init__(self, self._methods.find, [filter], options)
+        PipelineResults.__init__(self, DocumentCursor(scope, CursorReader(self._query.begin)), declared.mapping.read)
+
+    def page(self, size: int, *, after: str | None = None) -> Page[M]:
+        """Return one page of models and the token for the next, as `FoundDocuments.page` does."""
+        return _run(self._documents._scope, self._query.page(self._methods.page, size, after))
 
 
 class CollectionOpener(Collection):

@@ -40,6 +40,18 @@ def test_repeated_webhook_credits_once(app: zkv.App) -> None:
     assert (credit.job("payment-7").result(), app.client.get("cents")) == (None, b"500")
 
 
+def test_handle_finds_the_job_that_has_its_id_in_a_former_queue(zkv_client: zkv.Client) -> None:
+    def credit(cents: int) -> int:
+        return cents
+
+    old, new = zkv_client.app("site"), zkv_client.app("site")
+    assert old.task(credit).using(id="payment-7").enqueue(500).is_new
+    assert run_jobs(old) == 1
+    moved = new.task(credit, queue="money")
+    repeated = moved.using(id="payment-7").enqueue(600)
+    assert (repeated.is_new, run_jobs(new), repeated.result(), moved.job("payment-7").result()) == (False, 0, 500, 500)
+
+
 def test_edit_during_the_job_is_published(app: zkv.App) -> None:
     @app.task(unique="waiting")
     def publish(edit: int) -> int:

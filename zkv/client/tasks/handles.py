@@ -40,6 +40,7 @@ class _Handle[R](ABC):
         self._task = task
         self._tenant = tenant or task.tenant()
         self._id = task.options.job_id(job_id)
+        self._chosen = None if self._id == job_id else job_id
         self._is_new = is_new
         self._transaction = transaction
         self._was_queued = self._id == job_id and not (is_new and transaction is not None)
@@ -69,6 +70,8 @@ class _Handle[R](ABC):
         """Make a call on the task's jobs in the handle's tenant, and in the queue that has this job."""
 
         def in_queue(jobs: TaskJobs) -> Steps[T]:
+            if self._chosen is not None:
+                self._id = yield from jobs.current_id(self._chosen)
             return (yield from call((yield from jobs.in_queue_of(self._id))))
 
         if self._tenant is None:

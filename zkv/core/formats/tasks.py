@@ -10,6 +10,7 @@ a worker did not know. Workers read a subqueue only while it has a *wakeup*.
     cancelled/ID         tells waiters that the job was cancelled or discarded; it has a TTL
     count/SUBQUEUE       the number of the subqueue's records with `is_counted`
     cron/TAG             a Schedule
+    moved/TAG            the names of all queues with a row `when/ids/TAG`, joined by "/", if there are several
     timed/ZEROS -paused  the queue is paused; see `queues.PAUSE`
     timed/TIME SUBQUEUE  an empty row, which becomes a wakeup when the rate allows a job again
     timed/TIME @ DATED   the record of a job with a date, of which TIME is an estimate
@@ -17,6 +18,7 @@ a worker did not know. Workers read a subqueue only while it has a *wakeup*.
     wakeup/SUBQUEUE      an empty row: a job of the subqueue may be able to start
     when/ID              the key of a delayed job below `timed/`, as a hint; its TTL is the delay
     when/dead/TAG        the ID of the task's last dead letter, as a hint; its TTL is NEW_LETTER_MS
+    when/ids/TAG         an empty row: the task has had a job here whose chosen id runs once
     when/at/DATED        the key of a dated job below `timed/`; these rows are the index of dates
     when/order           an empty row that expires at once; producers write it to get the version for a DATED
     window/SUBQUEUE      a Window; its TTL is the period of the rate
@@ -54,6 +56,8 @@ WAKEUP: Final = b"wakeup/"
 VALUE: Final = b"value/"
 WHEN: Final = b"when/"
 LAST_DEAD: Final = WHEN + b"dead/"
+IDS: Final = WHEN + b"ids/"
+MOVED: Final = b"moved/"
 DATES: Final = WHEN + b"at/"
 ORDER: Final = WHEN + b"order"
 RELEASED: Final = WHEN + b"released"

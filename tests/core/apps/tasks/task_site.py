@@ -93,6 +93,7 @@ class TaskSite(Site):
         return WorkQueue("tasks:default", apps.TABLE, "bytes", Policy(1, 1, 0), self.around(), app=self.name)
 
     def kinds(self) -> set[str]:
-        """The kinds of rows that the app has, except those of the queue's clock and workers."""
+        """The kinds of rows that the app has, except the queue's clock, its workers and the marks of tasks with ids."""
         pages = self.do(Scan(apps.TABLE, prefix=apps.app_prefix(self.name)).pages())
-        return {row[0].split(b"/")[1][1:].decode() for page in pages for row in page.rows} - {"clock", "worker"}
+        keys = [row[0] for page in pages for row in page.rows if b"when/ids/" not in row[0]]
+        return {key.split(b"/")[1][1:].decode() for key in keys} - {"clock", "worker"}

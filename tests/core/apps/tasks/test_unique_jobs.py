@@ -6,12 +6,13 @@ import msgspec
 import pytest
 
 from tests.core.apps.tasks.task_site import DONE, TaskSite
-from tests.core.apps.tasks.tenant_site import create, jobs_of
+from tests.core.apps.tasks.tenant_site import create, jobs_of, neighbours
 from zkv.core.apps.queues.dispatcher import Dispatcher
 from zkv.core.apps.queues.endings import Ending, Way
 from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.apps.tasks import tenant_jobs
 from zkv.core.apps.tasks.held import TaskJob
+from zkv.core.apps.tasks.jobs import Enqueued
 from zkv.core.apps.tasks.options import TaskOptions, task_options
 from zkv.core.apps.tenants.tenant import KnownTenants, Tenant
 from zkv.core.client.scan import Scan
@@ -216,3 +217,39 @@ def test_each_tenant_has_its_follow_up_and_a_copy_keeps_it(site: TaskSite) -> No
         ("acme", b"second"),
         ("copy", b"second"),
     }
+
+
+@pytest.mark.parametrize("is_within", [False, True])
+def test_id_stays_in_use_when_its_task_moves_to_another_queue(site: TaskSite, is_within: bool) -> None:
+    before, after, later = (task_options("credit", unique="once", queue=queue) for queue in ("default", "b", "c"))
+
+    def enqueue(task: TaskOptions, id: str) -> Enqueued:
+        transaction = TransactionBuffer() if is_within else None
+        job = site.do(site.jobs(task).enqueue(b"", id=id, transaction=transaction))
+        if transaction is not None:
+            site.do(transaction.run_commit())
+        return job
+
+    done = enqueue(before, "done")
+    dispatcher = site.dispatcher(before)
+    assert claimed_after(site, dispatcher, site.claim(dispatcher)[0], DONE) == []
+    waiting = enqueue(before, "waiting")
+    assert [enqueue(after, id) for id in ("done", "waiting")] == [(done.id, False), (waiting.id, False)]
+    new = enqueue(after, "new")
+    assert new.is_new
+    assert enqueue(before, "new") == enqueue(later, "new") == (new.id, False), "each release sees the others' ids"
+    newest = enqueue(later, "newest")
+    assert (enqueue(before, "newest"), site.do(site.jobs(after).current_id("newest"))) == (
+        (newest.id, False),
+        newest.id,
+    )
+    assert site.do(site.jobs(before).cancel("waiting"))
+    assert enqueue(after, "waiting").is_new
+
+
+def test_id_of_a_tenant_stays_in_use_when_its_task_moves(site: TaskSite) -> None:
+    first, second = neighbours(site, 2)
+    before, after = (task_options("credit", unique="once", per_tenant=True, queue=queue) for queue in "ab")
+    job = site.do(jobs_of(site, first, before).enqueue(b"", id="a"))
+    assert site.do(jobs_of(site, first, after).enqueue(b"", id="a")) == (job.id, False)
+    assert site.do(jobs_of(site, second, after).enqueue(b"", id="a")).is_new

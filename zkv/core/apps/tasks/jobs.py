@@ -16,6 +16,7 @@ from zkv.core.apps.tasks.dates import NewDates
 from zkv.core.apps.tasks.follow_ups import add_follow_up, succession_in
 from zkv.core.apps.tasks.held import TaskJob, completion, end_of_hold
 from zkv.core.apps.tasks.inventory import stored_queues
+from zkv.core.apps.tasks.moved_tasks import current_id, job_with_id, never_moved
 from zkv.core.apps.tasks.options import TaskOptions
 from zkv.core.apps.tasks.own_transactions import in_own_transaction
 from zkv.core.apps.tasks.rates import count_late_start
@@ -145,10 +146,10 @@ class TaskJobs:
         With `unique="waiting"`, only a waiting job prevents that: a dead letter or a result is replaced, and a held job
         gets a follow-up.
         """
+        again = partial(self.enqueue, data, key=key, id=id, delay_s=delay_s, at_ms=at_ms)
         is_repeatable = id is not None and self._options.unique == "waiting"
         if is_repeatable and transaction is None:
-            call = partial(self.enqueue, data, key=key, id=id, delay_s=delay_s, at_ms=at_ms)
-            return (yield from in_own_transaction(lambda own: call(transaction=own)))
+            return (yield from in_own_transaction(lambda own: again(transaction=own)))
         rows, wait_ms = self._rows, delay_ms(max(seconds(delay_s, "delay_s"), 0))
         if wait_ms and at_ms is not None:
             raise InvalidRequest("at and delay_s cannot be combined")
@@ -163,28 +164,49 @@ class TaskJobs:
         record, body = new_job(
             rows, self._options, self._around, data, ready_ms=ready_ms, job_id=job_id, key=key, owner=self._owner
         )
-        unused = [body.key, rows.key(tasks.VALUE, record.id)] if job_id else []
         writes: list[Put | Delete] = [body, Delete(rows.key(tasks.CANCELLED, record.id))] if job_id else [body]
-        checks = [CheckVersion(one, 0) for one in unused]
-        if at_ms is not None and has_passed:
-            if transaction is None:
-                is_new = yield from self._dates.write_unless_waiting(at_ms, [*checks, *writes, *rows.to_end(record)])
-                if is_new is not None:
-                    return Enqueued(record.id, is_new)
-            elif (yield from self._dates.sees_none_until(transaction, at_ms)):
-                at_ms = None
+        if transaction is None:
+            if (yield from self._write(record, writes, wait_ms, at_ms, has_id=bool(job_id), has_passed=has_passed)):
+                return Enqueued(record.id, True)
+            return (yield from in_own_transaction(lambda own: again(transaction=own)))  # it finds the cause
+        if at_ms is not None and has_passed and (yield from self._dates.sees_none_until(transaction, at_ms)):
+            at_ms = None
         try:
-            if transaction is not None:
-                if is_repeatable:
-                    is_new = yield from self._join_repeatable(transaction, record, wait_ms, at_ms, body)
-                else:
-                    is_new = yield from self._join(transaction, record, wait_ms, at_ms, unused, writes)
+            transaction.require_open()
+            if is_repeatable:
+                is_new = yield from self._join_repeatable(transaction, record, wait_ms, at_ms, body)
                 return Enqueued(record.id.removeprefix(self._owner.id), is_new)
+            earlier = (yield from job_with_id(transaction, rows, record.id)) if job_id else None
+            if earlier is None:
+                self._join(transaction, record, wait_ms, at_ms, writes)
+        except ZkvError as error:
+            raise error.with_effect("none") from None  # no job was put
+        return Enqueued((earlier or record.id).removeprefix(self._owner.id), earlier is None)
+
+    def _write(
+        self,
+        record: Record,
+        writes: list[Put | Delete],
+        wait_ms: int,
+        at_ms: int | None,
+        *,
+        has_id: bool,
+        has_passed: bool,
+    ) -> Steps[bool]:
+        """Add a job by one batch. False: its id is in use, or can be so in another queue."""
+        rows, checks = self._rows, []
+        if has_id:
+            unused = rows.body_key(record.id), rows.key(tasks.VALUE, record.id)
+            checks = [*(CheckVersion(one, 0) for one in unused), *never_moved(rows, self._options.tag)]
+        if at_ms is not None and has_passed:
+            is_new = yield from self._dates.write_unless_waiting(at_ms, [*checks, *writes, *rows.to_end(record)])
+            if is_new is not None:
+                return is_new
+        try:
             entry = yield from (rows.enqueue(record, wait_ms) if at_ms is None else self._dates.enqueue(record, at_ms))
         except ZkvError as error:
             raise error.with_effect("none") from None  # no job was put
-        results = yield rows.batch(*checks, *writes, *entry)
-        return Enqueued(record.id, results is not None)
+        return (yield rows.batch(*checks, *writes, *entry)) is not None
 
     def _join(
         self,
@@ -192,23 +214,17 @@ class TaskJobs:
         record: Record,
         wait_ms: int,
         at_ms: int | None,
-        unused: list[bytes],
         writes: list[Put | Delete],
-    ) -> Steps[bool]:
-        """Add a job to a transaction, unless one of the `unused` rows exists. They are reads of the transaction."""
-        table = self._rows.table
-        transaction.require_open()
-        if any((yield from transaction.mget(table, unused, check=True)).values()):
-            return False
+    ) -> None:
+        """Add a job to a transaction."""
         transaction.begin_operation()
         if at_ms is None:
             self._rows.enqueue_in(transaction, record, wait_ms)
         else:
             self._dates.enqueue_in(transaction, record, at_ms)
         for write in writes:
-            transaction.write(table, write)
+            transaction.write(self._rows.table, write)
         transaction.end_operation()
-        return True
 
     def _join_repeatable(
         self, transaction: TransactionBuffer, record: Record, wait_ms: int, at_ms: int | None, body: Put
@@ -216,14 +232,14 @@ class TaskJobs:
         """Add a job to a transaction, unless one with its id waits. The commit then requires that it still waits."""
         rows = self._rows
         held, dead = rows.held_key(record.id), rows.dead_key(record.id)
-        transaction.require_open()
         found = yield from transaction.mget(rows.table, [body.key, held, dead], check=True)
         if (value := found[held]) is not None:
             return add_follow_up(transaction, rows, rows.record((held, 0, value)), (record, body), wait_ms, at_ms)
         if found[body.key] is not None and found[dead] is None:
             return False
         replaced = dead, rows.key(tasks.VALUE, record.id), rows.key(tasks.CANCELLED, record.id)
-        return (yield from self._join(transaction, record, wait_ms, at_ms, [], [body, *map(Delete, replaced)]))
+        self._join(transaction, record, wait_ms, at_ms, [body, *map(Delete, replaced)])
+        return True
 
     def confirm_start(self, job: TaskJob) -> Steps[bool]:
         """Return whether the task's rate lets a claimed job start now. Only a late start needs requests."""
@@ -274,6 +290,13 @@ class TaskJobs:
         for write in writes:
             transaction.write(rows.table, write)
         transaction.end_operation()
+
+    def current_id(self, id: str) -> Steps[str]:
+        """Return the ID of the job with an id of the caller's choice. A former queue of the task can have it."""
+        job_id = self._options.job_id(id)
+        if self._options.unique == "waiting":
+            return job_id
+        return (yield from current_id(self._rows, self._owner.id + job_id)).removeprefix(self._owner.id)
 
     def in_queue_of(self, job_id: str) -> Steps["TaskJobs"]:
         """Return the task's jobs in the queue that a job's id names. Only a former queue of the task needs requests."""

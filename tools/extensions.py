@@ -101,7 +101,7 @@ _CALLED: Final = (
         for name in ("cron", "jobs", "subqueues", "options", "overview", "rates", "schedules", "source")
     ),
     *(f"core/apps/tasks/{name}.py" for name in ("changed_limits", "cluster_time", "dates", "queue_source")),
-    *(f"core/apps/tasks/{name}.py" for name in ("follow_ups", "own_transactions")),
+    *(f"core/apps/tasks/{name}.py" for name in ("follow_ups", "moved_tasks", "own_transactions")),
     *("client/own_writes.py", "core/client/computation.py", "apps/memoize/groupings.py"),
     "core/formats/tenant_spellings.py",
     *("client/concurrent_steps.py", "apps/queues/read_ahead.py"),
@@ -121,6 +121,7 @@ _CALLED: Final = (
     "core/client/durations.py",
     *(f"core/client/codecs/{name}.py" for name in ("diagnosis", "hooks", "shortcuts", "types", "validation")),
     *("core/client/codecs/object_state.py", "core/client/codecs/value_codec.py"),
+    *("codecs/notes.py", "codecs/noted_values.py", "client/finished_protocol.py", "memoize/equal_values.py"),
     "core/client/changefeeds/cursor.py",
     *("core/client/paging.py", "core/client/read_views/reading.py"),  # their heirs are iterators
     "core/client/scan.py",

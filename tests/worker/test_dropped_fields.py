@@ -247,9 +247,12 @@ def test_omitted_item_is_data() -> None:
 
 @pytest.mark.parametrize("kind", [Any, dict, dict[str, int]])
 @pytest.mark.parametrize("model", [Model, Refund, Struct, Typed, Attrs])
-def test_key_of_the_producers_dict_is_no_field(kind: Any, model: Any) -> None:
-    assert through(kind, {"order": 1, "live": 0}, model) == model(order=1)
-    assert through(list[kind], [{"order": 1, "live": 0}], list[model]) == [model(order=1)]
+def test_key_of_the_producers_dict_is_not_lost_in_a_model(kind: Any, model: Any) -> None:
+    assert through(kind, {"order": 1}, model) == model(order=1)
+    with pytest.raises(WouldDrop, match="field live"):
+        through(kind, {"order": 1, "live": 0}, model)
+    with pytest.raises(WouldDrop, match="field live"):
+        through(list[kind], [{"order": 1, "live": 0}], list[model])
 
 
 def test_field_of_the_producers_type_is_found() -> None:

@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from zkv.client.aio import AsyncClient
+from zkv.client.finished_protocol import known_finished
 from zkv.client.io.socket_loop import target_of
 from zkv.client.lazy import addresses_of
 from zkv.client.queues.blocking import surroundings
@@ -27,10 +28,12 @@ from zkv.core.apps.queues.source import Source
 from zkv.core.apps.tasks.held import TaskJob
 from zkv.core.apps.tasks.source import task_sources
 from zkv.core.apps.tenants.tenant import Tenant
+from zkv.core.client.codecs.noted_values import Noted, storable
+from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.hot_rows import of_kind
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats.tasks import PER_TENANT, tenant_in, tick_in, without_tenant
-from zkv.errors import InvalidRequest
+from zkv.errors import CodecError, InvalidRequest
 from zkv.worker.attempt import Attempt
 from zkv.worker.left_jobs import LeftJobs
 from zkv.worker.log import LOG
@@ -147,7 +150,7 @@ class _TaskAttempt(Attempt):
             return
         with self._in_tenant(), self._in_hooks() as call:
             if self._task.signature.transaction is None:
-                self._keep(await self._limited(self._call_async(*call.args, **call.kwargs)))
+                await self._keep_async(await self._limited(self._call_async(*call.args, **call.kwargs)))
             else:
                 client = await self._task.app.aio().started()
                 await self._limited(client.transact(of_kind(self._transact_async, self._task.function)))
@@ -166,7 +169,7 @@ class _TaskAttempt(Attempt):
             connection = self._task.app.aio()
             await run_async(connection.ask, self._tenant.within(connection.known_tenants, txn._buffer))
         with self._acknowledging(txn) as call:
-            self._keep(await self._call_async(txn, *call.args, **call.kwargs))
+            await self._keep_async(await self._call_async(txn, *call.args, **call.kwargs))
             if self._can_have_follow_up and not txn._buffer.is_finished:
                 await run_async(txn._ask, self._task.jobs.read_follow_up(self._job, txn._buffer), txn._timeout_s)
 
@@ -220,10 +223,29 @@ class _TaskAttempt(Attempt):
             yield call
 
     def _keep(self, returned: object) -> None:
+        if (noted := self._encode(returned)) is not None:
+            ask = self._task.app.blocking().ask
+            run(ask, self._keep_noted(noted, known_finished(ask)))
+
+    async def _keep_async(self, returned: object) -> None:
+        if (noted := self._encode(returned)) is not None:
+            ask = self._task.app.aio().ask
+            await run_async(ask, self._keep_noted(noted, known_finished(ask)))
+
+    def _encode(self, returned: object) -> Noted | None:
+        """Set the result, and return it if its form depends on the cluster."""
         try:
             self._result = self._task.signature.encode_result(returned)
         except InvalidRequest as error:
             self._final += (type(error),)  # a further attempt would repeat the job's effects, and fail likewise
+            raise
+        return self._result if type(self._result) is Noted else None
+
+    def _keep_noted(self, noted: Noted, finished: int | None) -> Steps[None]:
+        try:
+            self._result = yield from storable(noted, finished)
+        except CodecError:
+            self._final += (CodecError,)
             raise
 
     def _must_await(self, code: Any) -> bool:

@@ -4,7 +4,7 @@ import pickle
 from collections import OrderedDict
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from math import inf, isnan, nan
+from math import isnan, nan
 from typing import Any
 
 import msgspec
@@ -60,7 +60,7 @@ REFUSED = [
     ("bytes", 5),
     ("text", b"bytes"),
     ("text", "\ud800"),
-    *[("json", value) for value in (nan, [inf], {1: 2}, (1,), {1}, b"x", datetime.min, User("a"), object())],
+    *[("json", value) for value in ({1: 2}, (1,), {1}, {datetime.min: 1}, User("a"), object())],
     *[("msgpack", value) for value in ({"a": (1,)}, {1}, 2**70, User("a"))],
     *[(User, value) for value in (User(5), User("a", nan), Admin("a"), {"name": "a"}, None)],
     (int, True),
@@ -90,10 +90,10 @@ def nested_in_itself() -> list[object]:
 @pytest.mark.parametrize(
     ("codec", "value", "text"),
     [
-        ("json", {"a": 1, "joined": datetime.min}, "JSON would return value['joined'] (datetime) as str"),
-        ("json", OrderedDict(joined=datetime.min), "JSON would return value['joined'] (datetime) as str"),
+        (dict[str, str], {"joined": datetime.min}, "JSON would return value['joined'] (datetime) as str"),
+        (dict[str, str], OrderedDict(joined=datetime.min), "JSON would return value['joined'] (datetime) as str"),
         ("json", {"a": [1, {"b": (1,)}]}, "JSON would return value['a'][1]['b'] (tuple) as list"),
-        ("json", [0.5, nan], "JSON would return value[1] (float nan) as None"),
+        (list[float | None], [0.5, nan], "JSON would return value[1] (float nan) as None"),
         ("json", {"a": {"b": 1, 7: 2}}, "JSON would return a key of value['a'] (int) as str"),
         ("json", {1}, "JSON would return value (set) as list"),
         ("json", {"a": [1, object()]}, "JSON cannot hold value['a'][1] (object): "),

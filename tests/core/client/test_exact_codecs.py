@@ -140,7 +140,8 @@ def returned(kind: Any, value: object) -> Any:
         (frozenset[Account], frozenset({Account(balance=5)}), "an item of"),
         (Swapped, Swapped(a=1, b=2), r"\.a \(int\)"),
         (Box, Box((1,)), r"\.item \(tuple\) as list"),
-        (Record, Record(Items([NOON])), r"\.item\[0\] \(datetime\) as str"),
+        (Record, Record(Items([(1,)])), r"\.item\[0\] \(tuple\) as list"),
+        (Account, having(Account(), "_note", "a"), r"attribute value\[0\]\._note"),
         (Any, Shape.round, r"\(Shape\) as int"),
         (float, 2**60 + 1, r"\(int\) as float"),
         (Html, "<b>", r"\(str\) as Html"),
@@ -156,7 +157,7 @@ def test_hidden_loss_is_refused(kind: Any, value: object, text: str, copies: int
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
-        (Account, having(Account(), "_note", "a")),
+        (Account, Account()),
         (Box, having(Box(1), "further", 2)),
         (Slotted, having(Slotted(1), "further", 2)),
         (Any, having(Items(), "total", 2)),

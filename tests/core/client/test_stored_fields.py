@@ -1,8 +1,8 @@
-"""Codecs store fields and items: they run no constructor, and other attributes cause no refusal."""
+"""Codecs store fields and items: they run no constructor, and refuse an attribute that would return changed."""
 
 import threading
 from dataclasses import dataclass, field
-from datetime import date, datetime
+from datetime import date, datetime, timezone
 from typing import Annotated, Any, Generic, Self, TypedDict, TypeVar
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
@@ -134,7 +134,7 @@ def returned(kind: Any, value: object) -> Any:
         (Line, {"count": 1}),
         (Reply, Reply(["a"])),
         (Upload, Upload(REPEATED.replace(day=1))),
-        (Counted, Counted("a", 5)),
+        (Counted, Counted("a")),
         ("json", SecureCookieSession({"user": 7})),
     ],
 )
@@ -156,9 +156,27 @@ def test_pydantic_dataclass_is_checked_but_not_made_again() -> None:
             codec.decode("k", invalid)
 
 
-def test_validator_that_rejects_its_own_output_causes_only_a_warning() -> None:
-    with pytest.warns(UserWarning, match="a validator rejects"):
-        assert returned(Phone, Phone("600")).number == "+34600"
+def test_row_that_a_validator_rejects_is_neither_written_nor_returned() -> None:
+    with pytest.raises(CodecError, match="could not be read back"):
+        returned(Phone, Phone("600"))
+    with pytest.raises(CodecError, match="cannot be decoded"):
+        ValueCodec[Phone]("t", Phone).decode("k", b'{"number":"none"}')
+
+
+@dataclass
+class Signed:
+    name: str
+    _signature = ""
+
+
+@pytest.mark.parametrize("copies", [1, 20])
+def test_attribute_that_would_return_as_its_default_is_refused(copies: int) -> None:
+    signed = Signed("a")
+    assert returned(Signed, signed) == signed
+    signed._signature = "ada"
+    for value in signed, Counted("a", 5):
+        with pytest.raises(CodecError, match=r"attribute value\[0\]\._(signature|reads)"):
+            returned(list[type(value)], [value] * copies)
 
 
 @pytest.mark.parametrize("time", [REPEATED, REPEATED.replace(fold=1), SKIPPED, SKIPPED.replace(fold=1)])
@@ -167,7 +185,8 @@ def test_time_keeps_its_instant_when_the_clocks_change(time: datetime) -> None:
     times += [*returned(set[datetime], {time}), *returned(dict[datetime, int], {time: 1})]
     times += [*returned(set[tuple[datetime]], {(time,)}).pop(), returned(Upload, Upload(time)).at]
     assert {one.timestamp() for one in times} == {time.timestamp()}
-    assert changed_part(time.replace(fold=1 - time.fold), times[0])
+    assert {(one.tzinfo, one.hour) for one in times} == {(MADRID, 2)}
+    assert changed_part(time.replace(fold=1 - time.fold), times[0].replace(tzinfo=timezone(time.utcoffset())))
     assert changed_part(time, time.replace(tzinfo=None))
 
 

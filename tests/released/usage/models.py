@@ -124,6 +124,18 @@ class Phone:
         return f"+34{digits}"
 
 
+@pydantic.dataclasses.dataclass
+class MendedPhone:
+    """It reads the rows of `Phone`, whose validator rejects them."""
+
+    number: str
+
+    @pydantic.field_validator("number")
+    @classmethod
+    def add_country(cls, digits: str) -> str:
+        return digits if digits.startswith("+") else f"+34{digits}"
+
+
 class Order(pydantic.BaseModel):
     product: str
     _trace: uuid.UUID = pydantic.PrivateAttr(default_factory=uuid.uuid4)

@@ -89,7 +89,7 @@ CASES = {
     "attrs with a validator": stored(m.Product, m.Product(" tea ", [1])),
     "attrs that converts": stored(m.Holiday, m.Holiday("2026-12-25")),
     "pydantic dataclass that converts": stored(m.Post, m.Post("a,b")),
-    "pydantic dataclass that rejects its own output": stored(m.Phone, m.Phone("600")),
+    "pydantic dataclass that rejects its own output": stored(m.MendedPhone, m.MendedPhone("600")),
     "pydantic with a private attribute": stored(m.Order, m.Order(product="tea"), m.Order.model_dump),
     "pydantic with an alias and extras": stored(
         m.Profile, m.Profile(fullName="Ada", site="https://example.org", age=3)

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from types import TracebackType
 from typing import Self
 
+from zkv.client.finished_protocol import known_finished
 from zkv.client.queues.blocking import Job, JobAttributes, Queue, QueueTransaction, admit, buffer_of, log_outage
 from zkv.client.renewal import AsyncRenewed
 from zkv.client.runners import AsyncAsk, run_async
@@ -101,7 +102,8 @@ class AsyncQueue[T]:
 
     @awaited_before_commit("queue", _unawaited)
     async def put(self, value: T, *, delay_s: Duration = 0, txn: AsyncTransaction | None = None) -> str:
-        return await run_async(self._ask, self._queue.put(value, delay_s, buffer_of(txn, self._ask)))
+        steps = self._queue.put(value, delay_s, buffer_of(txn, self._ask), known_finished(self._ask))
+        return await run_async(self._ask, steps)
 
     def within(self, txn: AsyncTransaction) -> AsyncQueueTransaction[T]:
         admit(txn, self._ask)

@@ -6,6 +6,7 @@ from threading import get_ident
 from types import TracebackType
 from typing import Final, Self, TypedDict
 
+from zkv.client.finished_protocol import known_finished
 from zkv.client.queues.job_log import job_logger
 from zkv.client.renewal import Renewed
 from zkv.client.runners import Ask, run
@@ -178,7 +179,7 @@ class Queue[T]:
 
         `txn`: add it at the commit of this transaction. After an error with the effect "unknown", the job may exist.
         """
-        return run(self._ask, self._queue.put(value, delay_s, buffer_of(txn, self._ask)))
+        return run(self._ask, self._queue.put(value, delay_s, buffer_of(txn, self._ask), known_finished(self._ask)))
 
     def within(self, txn: Transaction) -> QueueTransaction[T]:
         """Return this queue in a transaction: `mail.within(txn).put(receipt)`."""

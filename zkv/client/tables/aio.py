@@ -4,8 +4,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from typing import Any, Protocol, overload
 
 from zkv.client.async_batches import all_keys, converted, is_short, merged, row_slices
+from zkv.client.finished_protocol import known_finished
 from zkv.client.iterators import AsyncChangeIterator
 from zkv.client.memoize.memoized import AsyncMemoized, needs_options
+from zkv.client.runners import run_async
 from zkv.client.scan_iterators import AsyncScanIterator
 from zkv.client.shared_methods import twin_of
 from zkv.client.tables.blocking import Table, TableScan, TableTransaction, TableWatch, TableWrites, time_left
@@ -13,10 +15,11 @@ from zkv.client.transactions.aio import AsyncTransaction
 from zkv.core.apps.memoize.entry import MemoPolicy
 from zkv.core.client.calls import refuses_start_alone
 from zkv.core.client.changefeeds.changefeed import KEEP_S
+from zkv.core.client.codecs.noted_values import Noted, storable
 from zkv.core.client.codecs.value_codec import AnyCodec
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes, Level, all_of
-from zkv.core.client.tables import RowCodec, TableChange, TableCodec, TableEntry, as_given
+from zkv.core.client.tables import RowCodec, TableChange, TableCodec, TableEntry, as_given, storable_rows
 from zkv.errors import InvalidRequest
 
 
@@ -47,10 +50,10 @@ class _Client(Protocol):
 class AsyncTableTransaction[T](TableWrites[T]):
     """`TableTransaction` for asyncio. Reads are awaited. Writes are only buffered, and are not awaited."""
 
-    def __init__(self, txn: AsyncTransaction, codec: TableCodec[T]) -> None:
+    def __init__(self, txn: AsyncTransaction, codec: TableCodec[T], ask: Callable[..., Any]) -> None:
         if not isinstance(txn, AsyncTransaction):
             raise InvalidRequest(f"within needs a transaction of the same kind of client, not {type(txn).__name__}")
-        super().__init__(txn, codec)
+        super().__init__(txn, codec, ask)
         self._txn = txn
 
     @overload
@@ -148,7 +151,7 @@ class AsyncTable[T]:
         return self._codec.name
 
     def within(self, txn: AsyncTransaction) -> AsyncTableTransaction[T]:
-        joined = AsyncTableTransaction(txn, self._codec)
+        joined = AsyncTableTransaction(txn, self._codec, self._client.ask)
         txn._admit(self._client.ask)
         return joined
 
@@ -180,6 +183,8 @@ class AsyncTable[T]:
         timeout_s: Duration | None = None,
     ) -> int:
         data = self._codec.encode(key, value)
+        if type(data) is Noted:
+            data = await run_async(self._client.ask, storable(data, known_finished(self._client.ask)), timeout_s)
         if if_version and self._codec.has_fields:
             if (row := self._codec.last_read(key, if_version)) is None:
                 left_s = time_left(self._client._timeout_ms, timeout_s)
@@ -228,6 +233,8 @@ class AsyncTable[T]:
 
     async def append(self, prefix: Bytes, value: T, *, timeout_s: Duration | None = None) -> bytes:
         data = self._codec.encode(prefix, value)
+        if type(data) is Noted:
+            data = await run_async(self._client.ask, storable(data, known_finished(self._client.ask)), timeout_s)
         return await self._client.append(prefix, data, table=self.name, timeout_s=timeout_s)
 
     async def mput[K: Bytes](
@@ -240,6 +247,8 @@ class AsyncTable[T]:
     ) -> dict[K, int]:
         encode = self._codec.encode_all
         data = encode(rows) if is_short(rows) else await merged(encode, row_slices(rows))
+        if Noted in map(type, data.values()):
+            data = await run_async(self._client.ask, storable_rows(data, known_finished(self._client.ask)), timeout_s)
         found = await self._client.mput(data, table=self.name, w=w, ttl_s=ttl_s, timeout_s=timeout_s)
         return as_given(data, found) if is_short(data) else await converted(as_given, data, found)
 

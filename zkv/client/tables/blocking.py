@@ -4,17 +4,20 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any, Protocol, overload
 
 from zkv.client.arguments import deadline_after
+from zkv.client.finished_protocol import known_finished
 from zkv.client.iterators import ChangeIterator
 from zkv.client.memoize.memoized import Memoized, needs_options
+from zkv.client.runners import run
 from zkv.client.scan_iterators import ScanIterator
 from zkv.client.transactions.blocking import Transaction
 from zkv.core.apps.memoize.entry import MemoPolicy
 from zkv.core.client.calls import refuses_start_alone
 from zkv.core.client.changefeeds.changefeed import KEEP_S
+from zkv.core.client.codecs.noted_values import Noted, storable
 from zkv.core.client.codecs.value_codec import AnyCodec
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes, Level, all_of
-from zkv.core.client.tables import RowCodec, TableChange, TableCodec, TableEntry, as_given
+from zkv.core.client.tables import RowCodec, TableChange, TableCodec, TableEntry, as_given, storable_rows
 from zkv.core.client.transactions.transaction import Appended
 from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.errors import InvalidRequest
@@ -53,9 +56,10 @@ def time_left(default_ms: int, timeout_s: Duration | None) -> Callable[[], float
 class TableWrites[T]:
     """The methods of a table in a transaction that send no request. Both clients share them."""
 
-    def __init__(self, txn: TransactionWrites, codec: TableCodec[T]) -> None:
+    def __init__(self, txn: TransactionWrites, codec: TableCodec[T], ask: Callable[..., Any]) -> None:
         self._writes = txn
         self._codec = codec
+        self._ask = ask
 
     def put(
         self,
@@ -67,7 +71,7 @@ class TableWrites[T]:
         ttl_s: Duration | None = None,
     ) -> None:
         """Store `value` at the commit. The conditions and `ttl_s` are those of `Table.put`."""
-        data, table = self._codec.encode(key, value), self._codec.name
+        data, table = self._encode(key, value), self._codec.name
         if self._codec.has_fields and not if_absent:
             self._codec.check_in(self._writes._buffer, key, data, if_version)
         self._writes.put(key, data, table=table, if_version=if_version, if_absent=if_absent, ttl_s=ttl_s)
@@ -83,7 +87,7 @@ class TableWrites[T]:
 
     def append(self, prefix: Bytes, value: T) -> Appended:
         """Store `value` under a new key below the prefix at the commit, as `Transaction.append` does."""
-        return self._writes.append(prefix, self._codec.encode(prefix, value), table=self._codec.name)
+        return self._writes.append(prefix, self._encode(prefix, value), table=self._codec.name)
 
     def check(self, key: Bytes, *, version: int | None = None) -> None:
         """Make the commit require that the row has this version. 0 requires no row, and None any existing row."""
@@ -95,14 +99,19 @@ class TableWrites[T]:
         """The version with which the transaction has read a row, as `Transaction.version_read` returns it."""
         return self._writes.version_read(key, table=self._codec.name)
 
+    def _encode(self, key: Bytes, value: T) -> bytes:
+        if type(data := self._codec.encode(key, value)) is Noted:
+            return self._codec.storable_in(self._writes._buffer, data, known_finished(self._ask))
+        return data
+
 
 class TableTransaction[T](TableWrites[T]):
     """A table in a transaction. `Table.within` returns it. Reads return the transaction's own writes."""
 
-    def __init__(self, txn: Transaction, codec: TableCodec[T]) -> None:
+    def __init__(self, txn: Transaction, codec: TableCodec[T], ask: Callable[..., Any]) -> None:
         if not isinstance(txn, Transaction):
             raise InvalidRequest(f"within needs a transaction of the same kind of client, not {type(txn).__name__}")
-        super().__init__(txn, codec)
+        super().__init__(txn, codec, ask)
         self._txn = txn
 
     @overload
@@ -204,7 +213,7 @@ class Table[T]:
 
     def within(self, txn: Transaction) -> TableTransaction[T]:
         """Return this table in a transaction: `users.within(txn).put("ada", user)`."""
-        joined = TableTransaction(txn, self._codec)
+        joined = TableTransaction(txn, self._codec, self._client.ask)
         txn._admit(self._client.ask)
         return joined
 
@@ -249,6 +258,8 @@ class Table[T]:
         With `if_version`, it raises CodecError instead of dropping a stored field that the codec does not read.
         """
         data = self._codec.encode(key, value)
+        if type(data) is Noted:
+            data = run(self._client.ask, storable(data, known_finished(self._client.ask)), timeout_s)
         if if_version and self._codec.has_fields:
             if (row := self._codec.last_read(key, if_version)) is None:
                 left_s = time_left(self._client._timeout_ms, timeout_s)
@@ -303,6 +314,8 @@ class Table[T]:
     def append(self, prefix: Bytes, value: T, *, timeout_s: Duration | None = None) -> bytes:
         """Store `value` under a new key below the prefix, and return the key. It is bytes, and in general not UTF-8."""
         data = self._codec.encode(prefix, value)
+        if type(data) is Noted:
+            data = run(self._client.ask, storable(data, known_finished(self._client.ask)), timeout_s)
         return self._client.append(prefix, data, table=self.name, timeout_s=timeout_s)
 
     def mput[K: Bytes](
@@ -315,6 +328,8 @@ class Table[T]:
     ) -> dict[K, int]:
         """Store all rows, each on its own, and return key -> version. After a CodecError, none is stored."""
         data = self._codec.encode_all(rows)
+        if Noted in map(type, data.values()):
+            data = run(self._client.ask, storable_rows(data, known_finished(self._client.ask)), timeout_s)
         return as_given(data, self._client.mput(data, table=self.name, w=w, ttl_s=ttl_s, timeout_s=timeout_s))
 
     def mget[K: Bytes](

@@ -18,6 +18,7 @@ from zkv.client.tasks.unset_fields import Unset, mark_unset, unset_fields
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.transactions.blocking import Transaction
 from zkv.core.client.codecs.dropped_fields import WITHOUT_FIELDS, DroppedFields
+from zkv.core.client.codecs.noted_values import Noted, joined, split
 from zkv.core.client.codecs.object_state import parts_of
 from zkv.core.client.codecs.types import needs_pydantic, require_new_pydantic
 from zkv.core.client.codecs.validation import reachable
@@ -26,6 +27,8 @@ from zkv.core.formats import apps
 from zkv.errors import CodecError, InvalidRequest
 
 _VARIADIC: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
+# The notes of the arguments are stored as a further one. So a worker that knows no notes leaves the job to others.
+_NOTES: Final = "(notes that need a newer zkv)"
 
 
 class Call(NamedTuple):
@@ -44,6 +47,7 @@ class _StoredCall(msgspec.Struct, omit_defaults=True):
 
 
 _DECODER: Final = msgspec.json.Decoder(_StoredCall)
+_NOTES_DECODER: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
 
 
 class WouldDrop(InvalidRequest):
@@ -70,9 +74,9 @@ class _Part:
             advice = "annotate it with a type that JSON can hold, such as a dataclass or a pydantic model"
             raise InvalidRequest(f"{name} cannot be stored: {error.what}", advice=advice) from error
 
-    def encode(self, value: object) -> bytes:
+    def encode(self, value: object, *, keeps_unset: bool = False) -> bytes:
         try:
-            return self._codec.encode(b"", value)
+            data = self._codec.encode(b"", value, keeps_unset=keeps_unset)
         except CodecError as error:
             what = f"{self._name} cannot be stored: {error.__cause__}"
             advice = "give it a value of its annotated type"
@@ -81,6 +85,9 @@ class _Part:
             ):
                 advice = "a job is not encrypted: let the task look up the secret, or pass `get_secret_value()` as text"
             raise CodecError(what, advice=advice) from error.__cause__
+        if type(data) is Noted and isinstance(data.old, CodecError):
+            data.old = CodecError(f"{self._name} cannot be stored: {data.old.what}")
+        return data
 
     def description(self, data: bytes) -> bytes:
         return self._dropped.description if data.startswith((b"{", b"[")) else b""
@@ -123,20 +130,32 @@ class TaskSignature:
         self.has_result = hints["return"] is not NoneType if "return" in hints else _returns_a_value(function)
 
     def encode(self, call: Call) -> bytes:
-        """Return the stored form of a call. Raises InvalidRequest if an argument is missing, unknown or wrong."""
+        """Return the stored form of a call, which can be `Noted`.
+
+        Raises InvalidRequest if an argument is missing, unknown or wrong.
+        """
         given = self._bound(call).arguments
-        args, declared = {}, {}
+        args, declared, notes, refusal = {}, {}, {}, None
         for name, value in given.items():
             part = self._parts[name]
-            args[name] = msgspec.Raw(data := part.encode(value))
+            if type(data := part.encode(value)) is Noted:
+                refusal = data.old if isinstance(data.old, CodecError) else refusal
+                data, own = split(data)
+                notes[name] = msgspec.Raw(own)
+            args[name] = msgspec.Raw(data)
             if description := part.description(data):
                 declared[name] = msgspec.Raw(description)
         unset = unset_fields({name: given.get(name) for name in self._with_models}) if self._with_models else {}
-        return msgspec.json.encode(_StoredCall(args, call.trace, unset, declared))
+        old = msgspec.json.encode(_StoredCall(args, call.trace, unset, declared))
+        if not notes:
+            return old
+        args[_NOTES] = msgspec.Raw(msgspec.json.encode(notes))
+        return Noted.of(msgspec.json.encode(_StoredCall(args, call.trace, unset, declared)), refusal or old)
 
     def decode(self, data: bytes, *, checks_fields: bool = True) -> Call:
         """Return a stored call. The job of a schedule has no data. Raises CodecError and WouldDrop."""
         stored = _DECODER.decode(data or b"{}")
+        notes = _NOTES_DECODER.decode(stored.args.pop(_NOTES)) if _NOTES in stored.args else {}
         if unknown := stored.args.keys() - self._parts.keys():
             if refused := unknown.difference(self._may_drop):
                 raise _would_drop(f"task {self._name} has no parameter", min(refused))
@@ -144,7 +163,7 @@ class TaskSignature:
         values: Any = {}
         for name, raw in stored.args.items():
             part, argument = self._parts[name], bytes(raw)
-            values[name] = part.decode(argument)
+            values[name] = part.decode(joined(argument, bytes(notes[name])) if name in notes else argument)
             if checks_fields:
                 part.require_all_fields(argument, values[name], bytes(stored.declared.get(name, b"")))
         if stored.unset:
@@ -166,8 +185,8 @@ class TaskSignature:
         return Call((None,) * len(self._positional), dict.fromkeys(keywords), {})
 
     def encode_result(self, value: object) -> bytes | None:
-        """Return the stored form of a result, or None if the task has none. Raises CodecError."""
-        return None if value is None and not self.has_result else self._result.encode(value)
+        """Return the stored form of a result, which can be `Noted`, or None if the task has none. Raises CodecError."""
+        return None if value is None and not self.has_result else self._result.encode(value, keeps_unset=True)
 
     def decode_result(self, data: bytes | None) -> Any:
         """Return a stored result. Raises CodecError."""

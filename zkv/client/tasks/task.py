@@ -1,11 +1,13 @@
 """A task as its callers use it: they queue jobs, at once or in a transaction."""
 
+from collections.abc import Callable
 from datetime import datetime
-from functools import update_wrapper
+from functools import partial, update_wrapper
 from math import ceil
 from typing import Any, NamedTuple, Self, overload
 
 from zkv.client.app_connections import AppConnection, AsyncAppConnection
+from zkv.client.finished_protocol import known_finished
 from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.tasks import tracing
@@ -20,6 +22,7 @@ from zkv.client.unawaited_writes import awaited_before_commit
 from zkv.core.apps.tasks.jobs import Enqueued
 from zkv.core.apps.tasks.of_tenants.producers import TenantJobs
 from zkv.core.apps.tenants.tenant import Tenant
+from zkv.core.client.codecs.noted_values import Noted, storable
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
@@ -111,14 +114,22 @@ class TaskAttributes[**P, R]:
             task.require_meaning_of_id()
         tenant = choices.tenant or task.tenant()
         jobs = task.jobs if tenant is None else TenantJobs(task.jobs, tenant, connection.known_tenants)
-        return jobs.enqueue(
-            task.signature.encode(call),
+        data = task.signature.encode(call)
+        enqueue = partial(
+            jobs.enqueue,
             key=task.key_of(call),
             id=choices.id,
             at_ms=choices.at_ms,
             delay_s=choices.delay_s,
             transaction=choices.buffer,
         )
+        return _enqueue_noted(enqueue, data, connection) if type(data) is Noted else enqueue(data)
+
+
+def _enqueue_noted(
+    enqueue: Callable[[bytes], Steps[Enqueued]], data: Noted, connection: AppConnection | AsyncAppConnection
+) -> Steps[Enqueued]:
+    return (yield from enqueue((yield from storable(data, known_finished(connection.ask)))))
 
 
 class Task[**P, R](TaskAttributes[P, R]):

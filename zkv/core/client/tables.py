@@ -7,6 +7,7 @@ from zkv import limits
 from zkv.core.client import operations as ops
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.client.codecs.dropped_fields import WITHOUT_FIELDS, DroppedFields, names_to_drop
+from zkv.core.client.codecs.noted_values import Noted, finished_protocol, split
 from zkv.core.client.codecs.types import is_type
 from zkv.core.client.codecs.value_codec import AnyCodec, ValueCodec
 from zkv.core.client.operations import Bytes, VersionedValue, key_bytes
@@ -79,7 +80,7 @@ class TableCodec[T](ValueCodec[T]):
 
     def require_kept(self, key: Bytes, stored: bytes, new: bytes) -> None:
         """Raise CodecError if `new` would drop a field of the `stored` value that this codec does not read."""
-        if (field := self._dropped.first_replaced(stored, new)) is not None:
+        if (field := self._dropped.first_replaced(split(stored)[0], split(new)[0])) is not None:
             what = f"the write of key {key!r} in table {self.name} would drop the stored field {field}"
             advice = f'write it with a codec that has the field, or give the table may_drop=["{field}"]'
             raise CodecError(what, table=self.name, key=key, advice=advice).with_effect("none")
@@ -105,6 +106,18 @@ class TableCodec[T](ValueCodec[T]):
                 self.require_kept(key, stored, new)
         elif version:
             buffer.write_timed(self.name, row_key, at_commit, lambda *_: (), name=row_key, subject=None)
+
+    def storable_in(self, buffer: TransactionBuffer, data: Noted, finished: int | None) -> bytes:
+        """Return the form of a value for a transaction's write. Before the first shard map, the commit decides."""
+        if finished is not None:
+            return data.form_for(finished)
+        new = bytes(data)
+
+        def at_commit() -> Steps[None]:
+            buffer.replace_value(self.name, new, data.form_for((yield from finished_protocol(None))))
+
+        buffer.write_timed(self.name, new, at_commit, lambda *_: (), name=new, subject=None)
+        return new
 
     def encode_all[K: Bytes](self, rows: Mapping[K, T]) -> dict[K, bytes]:
         """Encode the rows of `mput`."""
@@ -142,6 +155,12 @@ class RowCodec[K: Bytes, T]:
             advice = 'give a bound as bytes, such as prefix=b"", to get the keys as bytes'
             what = f"the key {key!r} in table {table} is not UTF-8"
             raise CodecError(what, table=table, key=key, advice=advice) from error
+
+
+def storable_rows[K: Bytes](rows: dict[K, bytes], finished: int | None) -> Steps[dict[K, bytes]]:
+    """Do `storable` for the result of `encode_all`."""
+    finished = yield from finished_protocol(finished)
+    return {key: data.form_for(finished) if type(data) is Noted else data for key, data in rows.items()}
 
 
 def as_given[K: Bytes, R](keys: Iterable[K], results: Mapping[bytes, R]) -> dict[K, R]:

@@ -42,4 +42,7 @@ DATA_DIRECTORIES: Final = NewForm(11, "data format 11")
 # A backup has raw rows, so it can have each other new form. The last release refuses this version. See `backup.format`.
 BACKUPS: Final = NewForm(11, "backups of version 4")
 
-NEW_FORMS: Final = (DATA_DIRECTORIES, BACKUPS)
+# The last release cannot decode such a row, job or result. See `client.codecs.noted_values`.
+NOTED_VALUES: Final = NewForm(11, "values with notes")
+
+NEW_FORMS: Final = (DATA_DIRECTORIES, BACKUPS, NOTED_VALUES)

@@ -30,6 +30,7 @@ from zkv.core.apps.memoize.sources import (
     token_of_result,
 )
 from zkv.core.client import operations as ops
+from zkv.core.client.codecs.noted_values import storable
 from zkv.core.client.computation import Computation, Sources
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.durations import Duration, seconds
@@ -185,10 +186,13 @@ class MemoEntry[T](LockState):
         is_covered = inner.sources is None and self.is_same_call(inner)  # by the own claim
         self.computation.rely_on(inner._used if is_covered else inner.sources)
 
-    def store(self, result: T) -> Steps[T]:
-        """Replace the claim, if it still stands, with the result. Return the result as a hit would return it."""
+    def store(self, result: T, finished: int | None = None) -> Steps[T]:
+        """Replace the claim, if it still stands, with the result. Return the result as a hit would return it.
+
+        For `finished`, see `storable`.
+        """
         self._used = used = self.computation.end()
-        data = self._codec.encode(self.name, result)
+        data = yield from storable(self._codec.encode(self.name, result, keeps_unset=True), finished)
         decoded = self._codec.decode(self.name, data)
         if self.is_held and used is not None:
             used.pop((self._table, self.tenant_key), None)

@@ -15,6 +15,7 @@ from zkv.core.apps.queues.task_rows import TaskRows, rows_of
 from zkv.core.apps.start import create_documents_table
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
+from zkv.core.client.codecs.noted_values import storable
 from zkv.core.client.codecs.value_codec import AnyCodec, ValueCodec
 from zkv.core.client.durations import Duration, optional_seconds
 from zkv.core.client.retry_policy import is_temporary
@@ -92,13 +93,16 @@ class WorkQueue[T]:
         self._claims = Claims(self._rows, policy, around)
         self._checked_connection: int | None = None  # the connection on which the table was found
 
-    def put(self, value: T, delay_s: Duration, transaction: TransactionBuffer | None) -> Steps[str]:
-        """Add a job, now or at the commit of a transaction. Returns its id."""
+    def put(
+        self, value: T, delay_s: Duration, transaction: TransactionBuffer | None, finished: int | None = None
+    ) -> Steps[str]:
+        """Add a job, now or at the commit of a transaction. Returns its id. For `finished`, see `storable`."""
         self._require_plain()
         rows, wait_ms = self._rows, delay_ms(delay_s)
         record = Record(self._around.token_bytes(_ID_BYTES).hex()).ready_from(self._around.wall_ms() + wait_ms)
         key = rows.body_key(record.id)
-        body = Put(key, ops.value_bytes(self._codec.encode(key, value)))
+        data = yield from storable(self._codec.encode(key, value, keeps_unset=True), finished)
+        body = Put(key, ops.value_bytes(data))
         try:
             yield from self._require_table()
             if transaction is not None:

@@ -54,7 +54,8 @@ def foreign_names(
 ) -> tuple[object, ...]:
     """Return those names of a stored part that can be fields which only the producer's type declares.
 
-    Without the producer's description, each name counts for which the own type has no place.
+    The keys of the producer's dict count too if the own type has fields in their place. Without the producer's
+    description, each name counts for which the own type has no place.
     """
     mine, theirs = own.nodes_at(path), producers.nodes_at(path) if producers else []
     if mine and own == producers:
@@ -62,7 +63,7 @@ def foreign_names(
 
     def is_foreign(name: str) -> bool:
         is_known = mine and all(name in node.fields or node.items is not None for node in mine)
-        is_data = theirs and all(name not in node.fields and node.items is not None for node in theirs)
+        is_data = not mine and theirs and all(name not in node.fields and node.items is not None for node in theirs)
         return not (is_known or is_data)
 
     return tuple(name for name in names if is_foreign(str(name)))

@@ -3,7 +3,6 @@
 pydantic is no dependency. It is imported only for a type that the program has made with it.
 """
 
-import warnings
 from collections.abc import Callable, Iterable
 from functools import partial
 from importlib import import_module
@@ -24,7 +23,6 @@ from zkv.core.client.codecs.hooks import (
 )
 from zkv.core.client.codecs.validation import (
     ALIAS_TARGETS,
-    RejectedByValidator,
     declared_parts,
     has_extra_items,
     open_adapter,
@@ -89,12 +87,7 @@ def _msgspec_functions(kind: Any) -> Functions:
     def decode(data: bytes) -> Any:
         value = with_object_ids(parse(data)) if has_marked_ids(data) else parse(data)
         if validate is not None:
-            try:
-                validate(value)
-            except RejectedByValidator:
-                if encode(value) != data:  # this codec has not written it
-                    raise
-                warnings.warn(f"a validator rejects stored fields of {kind}; they may be its own output", stacklevel=1)
+            validate(value)
         return value
 
     return encode, decode if is_open or validate else parse

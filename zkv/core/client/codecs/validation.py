@@ -22,10 +22,6 @@ ALIAS_TARGETS: Final = ("__value__", "__supertype__")  # of a `type` statement, 
 _TAKING_RAW_INPUT: Final = ("BeforeValidator", "WrapValidator", "PlainValidator", "Json", "SkipValidation")
 
 
-class RejectedByValidator(msgspec.ValidationError):
-    """A function of the user has rejected a value. Unlike a constraint, it need not accept what it has returned."""
-
-
 def validator_of(kind: Any) -> Check | None:
     """Return what checks a value that msgspec has decoded as this type, or None if nothing is left to check.
 
@@ -94,8 +90,7 @@ def validation_error(error: Any) -> msgspec.ValidationError:
         return msgspec.ValidationError(str(error))
     first = error.errors()[0]
     place = ".".join(["$", *map(str, first["loc"])])
-    kind = RejectedByValidator if first["type"] in ("value_error", "assertion_error") else msgspec.ValidationError
-    return kind(f"{first['msg']} - at `{place}`")
+    return msgspec.ValidationError(f"{first['msg']} - at `{place}`")
 
 
 def open_adapter(kind: Any, **config: object) -> Any:

@@ -4,7 +4,7 @@ import subprocess
 import sys
 from collections import OrderedDict
 from dataclasses import dataclass
-from datetime import UTC, date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, IntEnum
 from functools import cached_property, partial, wraps
@@ -13,6 +13,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Annotated, Any, NamedTuple
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import pytest
 from bson import ObjectId
@@ -163,7 +164,49 @@ def test_invalidation_reaches_each_spelling_of_an_id() -> None:
             assert reaches(keys, (one,), (other, "10"))
             assert reaches(keys, (other, "10"), (one,))
             assert reaches(keys, (3, "4", one), ("3", 4, other))
-    assert not any(reaches(keys, (1,), (other,)) for other in ("01", True, 1.0, 2))
+    assert not any(reaches(keys, (1,), (other,)) for other in ("01", True, 1.5, 2))
+
+
+class Search(BaseModel):
+    text: str
+    page: int = 1
+
+
+NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
+EQUAL = [
+    [1, 1.0, Decimal(1), Decimal("1.00")],
+    [0.5, Decimal("0.50")],
+    [Decimal("19.9"), Decimal("19.90"), Decimal("1.990e1")],
+    [Decimal("1e999999"), Decimal("10e999998")],
+    [NOON, NOON.astimezone(ZoneInfo("Asia/Tokyo")), NOON.astimezone(timezone(timedelta(hours=-5)))],
+    [Search(text="a"), Search(text="a", page=1)],
+    [{1, 2}, frozenset({2, 1})],
+    [{"a": 1, "b": 2}, OrderedDict(b=2, a=1)],
+    [(3,), Pair(3)],
+]
+
+
+@pytest.mark.parametrize("nested", [lambda one: one, lambda one: [Point({"a": one})]], ids=["plain", "nested"])
+def test_equal_arguments_have_their_own_results_and_are_invalidated_together(nested: Any) -> None:
+    keys = CallKeys(lambda item: None, "listing")
+    for equal, others in product(EQUAL, repeat=2):
+        assert {reaches(keys, (nested(a),), (nested(b),)) for a, b in product(equal, others)} == {equal is others}
+    results = [keys.of_call((nested(one),), {})[0] for equal in EQUAL for one in equal]
+    assert len(set(results)) >= len(results) - 1  # one Decimal has two literals
+
+
+def test_usual_form_of_an_argument_needs_one_key() -> None:
+    keys = CallKeys(lambda item: None, "listing")
+    for usual in 1, 0.5, Decimal("19.99"), NOON, NOON.date(), Search(text="a", page=2), [Point({"a": 1})]:
+        assert len(keys.of_call((usual,), {})) == 1
+
+
+@pytest.mark.parametrize("value", [NOON.date(), NOON, Decimal("19.90")])
+def test_date_or_amount_is_invalidated_together_with_its_text(value: Any) -> None:
+    keys, text = CallKeys(lambda item: None, "listing"), str(value).replace(" ", "T")
+    assert reaches(keys, (value,), (text,))
+    assert reaches(keys, (text,), (value,))
+    assert keys.to_invalidate(("2026-13-01",), {})
 
 
 class Color(Enum):

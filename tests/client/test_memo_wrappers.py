@@ -190,7 +190,7 @@ def test_keys_of_ordinary_calls_stay_the_same_in_later_releases() -> None:
 def test_keys_of_groups_stay_the_same_in_later_releases() -> None:
     groups = GroupKeys(CallKeys(search, "search"), "text")
     digest = b"6dd6ab501b286090643b6445bde9098f06d4f9c2"
-    assert (groups.of_all(), groups.of_group("a")) == (b"search#", b"search#" + digest)
+    assert (groups.of_all(), groups.of_group("a")) == ((b"search#",), (b"search#" + digest,))
 
 
 def module_with(source: str) -> dict[str, Any]:
@@ -202,7 +202,7 @@ def module_with(source: str) -> dict[str, Any]:
 
 def test_decorators_above_and_below_memoize_keep_the_key() -> None:
     plain = module_with("@memoize\ndef page(a, b=1): ...")["page"]
-    for stack in ("@logged\n@memoize\n@logged\n@cache", "@cache\n@memoize\n@memoize\n@logged"):
+    for stack in ("@logged\n@memoize\n@logged", "@logged\n@memoize\n@cache", "@cache\n@memoize\n@memoize\n@logged"):
         page = module_with(f"{stack}\ndef page(a, b=1): ...")["page"].__wrapped__
         assert page._keys.of_call((), {"a": 5})[0] == plain._keys.of_call((5, 1), {})[0]
 
@@ -323,7 +323,7 @@ def test_call_has_the_key_of_the_signature_that_its_callers_see(passed: str, par
 
 
 def test_id_is_in_the_group_of_its_text() -> None:
-    digest = partial(CallKeys(search, None).digest, "text")
+    digest = partial(CallKeys(search, None).digests, "text")
     for value in (7, UUID(int=7), ObjectId()):
         assert digest(value) == digest(str(value)) != digest("8")
     assert digest(Level.LOW) == digest(1)

@@ -209,8 +209,8 @@ def test_each_id_of_a_document_is_a_group() -> None:
     keys = CallKeys(lambda a: a, "f")
     for equal in EQUAL_IDS:
         assert all(keys.of_call((one,), {}) and keys.values_of("a", (one,), {}) == [one] for one in equal)
-    assert len({keys.digest("a", equal[0]) for equal in EQUAL_IDS}) == len(EQUAL_IDS)
-    assert keys.digest("a", OwnId(bytes(12))) == keys.digest("a", "0" * 24)
+    assert len({keys.digests("a", equal[0])[0] for equal in EQUAL_IDS}) == len(EQUAL_IDS)
+    assert keys.digests("a", OwnId(bytes(12))) == keys.digests("a", "0" * 24)
     assert keys.of_call((Int64(7),), {}) == keys.of_call((7,), {})
     assert keys.of_call((OwnId(),), {}) != keys.of_call((OwnId(),), {})
 

@@ -1,15 +1,22 @@
 """No wrapper makes a memoized function return a stale result, or that of another call."""
 
+import sys
 from collections.abc import Iterator
+from datetime import UTC, date, datetime
+from decimal import Decimal
 from enum import Enum
-from functools import wraps
-from itertools import count
+from functools import cache, wraps
+from importlib.util import module_from_spec, spec_from_file_location
+from itertools import count, product
+from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
+from zoneinfo import ZoneInfo
 
 import pytest
 
 import zkv
+from zkv.client.memoize import names
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
@@ -136,3 +143,75 @@ def test_invalidation_of_several_keys_survives_a_conflict(app: Any, monkeypatch:
     page.invalidate(7)
     assert commit.called
     assert page(7) != first
+
+
+@pytest.mark.parametrize(
+    ("called", "invalidated"),
+    [
+        (Decimal("1.50"), Decimal("1.5")),
+        (Decimal("7.0"), "7"),
+        (date(2026, 1, 1), "2026-01-01"),
+        (datetime(2026, 1, 1, 9, tzinfo=ZoneInfo("Asia/Tokyo")), datetime(2026, 1, 1, tzinfo=UTC)),
+    ],
+    ids=repr,
+)
+def test_equal_argument_invalidates_a_result_and_its_group(app: Any, called: object, invalidated: object) -> None:
+    page = app.memoize(ttl_s=600, name=f"equal {called}", group="item")(lambda item: next(RUNS))
+    for invalidate in page.invalidate, page.invalidate_group:
+        assert (earlier := page(called)) == page(called)
+        invalidate(invalidated)
+        assert page(called) > earlier
+
+
+def test_local_cache_below_memoize_keeps_no_invalidated_result(app: Any) -> None:
+    page = app.memoize(ttl_s=600, name="doubly")(cache(lambda: next(RUNS)))
+    earlier = page()
+    page.invalidate()
+    assert page() > earlier
+    with pytest.raises(zkv.InvalidRequest, match="no invalidation reaches"):
+        app.memoize(ttl_s=600, name="deeply")(logged(cache(lambda: 1)))
+
+
+def imported(file: Path, name: str, source: str, patch: pytest.MonkeyPatch) -> Any:
+    """Import a module as another process would, which knows no other module of this file or name."""
+    file.parent.mkdir(exist_ok=True)
+    file.write_text(source)
+    module = module_from_spec(spec := spec_from_file_location(name, file))
+    patch.setitem(sys.modules, name, module)
+    patch.setattr(names, "_MODULES", {})
+    spec.loader.exec_module(module)
+    return module
+
+
+def test_services_with_modules_of_one_name_share_only_invalidations(app: Any, tmp_path: Path, monkeypatch: Any) -> None:
+    pages = []
+    for service in "admin", "public":
+        source = f"TITLE = {service!r}\ndef page(): return f'{{TITLE}} {{next(RUNS)}}'"
+        views = imported(tmp_path / service / "views.py", "views", source, monkeypatch)
+        views.RUNS = RUNS
+        pages.append(app.memoize(ttl_s=600)(views.page))
+    earlier = [page() for page in pages]
+    assert ([text.split()[0] for text in earlier], [page() for page in pages]) == (["admin", "public"], earlier)
+    pages[0].invalidate()
+    assert {page() for page in pages}.isdisjoint(earlier)
+
+
+@pytest.mark.parametrize("group", [None, "shelf"])
+def test_module_under_two_names_shares_invalidations(app: Any, tmp_path: Path, monkeypatch: Any, group: Any) -> None:
+    source = (
+        "from dataclasses import dataclass\n@dataclass\nclass Item: id: int\ndef page(shelf, item): return next(RUNS)"
+    )
+    package, short = tmp_path / f"shop_{group}", f"pages_{group}"
+    package.mkdir()
+    (package / "__init__.py").touch()
+    services = []
+    for name in short, f"{package.name}.{short}":
+        module = imported(package / f"{short}.py", name, source, monkeypatch)
+        module.RUNS = RUNS
+        services.append((app.memoize(ttl_s=600, group=group)(module.page), module.Item(7)))
+    ways = [lambda page, item: page.invalidate("a", item), lambda page, _: page.invalidate_all()]
+    for way, service in product(ways + [lambda page, _: page.invalidate_group("a")] * bool(group), services):
+        earlier = [page("a", item) for page, item in services * 2]
+        assert [page("a", item) for page, item in services] == earlier[2:]
+        way(*service)
+        assert min(page("a", item) for page, item in services) > max(earlier)

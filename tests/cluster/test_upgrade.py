@@ -21,7 +21,7 @@ from tests.cluster.released_cluster import (
     formats,
 )
 from tests.cluster.waits import wait_until
-from tests.released.upgrade import backups, documents, programs, rows, streams
+from tests.released.upgrade import backups, documents, programs, rows, streams, values
 from tests.released.upgrade.scene import Scene
 from zkv.cli.main import run
 from zkv.core.protocol.versions import PROTOCOL_VERSION
@@ -61,7 +61,7 @@ class Upgrade:
     def __init__(self, scene: Scene, capsys: pytest.CaptureFixture[str]) -> None:
         self._scene, self._cluster, self._capsys = scene, scene.cluster, capsys
         self.followed, self.tenants = backups.FollowedRows(scene), programs.Tenants(scene)
-        simple = (rows.Counters, rows.Locks, rows.Expiry, rows.Drops, programs.Bank)
+        simple = (rows.Counters, rows.Locks, rows.Expiry, rows.Drops, programs.Bank, values.NotedValues)
         simple += (documents.LargeDocuments, documents.CutCollections, documents.ShardKeys)
         simple += (streams.OpenStreams, streams.Tokens, streams.Times)
         self._subjects = [self.followed, self.tenants, *(subject(scene) for subject in simple)]

@@ -7,12 +7,14 @@ import dataclasses
 import inspect
 import sys
 from collections import OrderedDict
+from collections.abc import Callable
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, Flag
 from functools import lru_cache
+from itertools import takewhile
 from pathlib import Path, PurePath, PureWindowsPath
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 from uuid import UUID
 
 from zkv.core.client.codecs.hooks import is_object_id
@@ -26,13 +28,14 @@ from zkv.core.client.codecs.object_state import (
     layout_of,
 )
 
+_Write: TypeAlias = Callable[[Any], str]
 # `str` gives the whole value of these classes. A subclass can have more state, so it does not count.
 _WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, date, timedelta, UUID})
 MAIN_MODULES: Final = ("__main__", "__mp_main__")
 _BSON_MODULES: Final = ("bson.binary", "bson.decimal128", "bson.timestamp", "bson.datetime_ms")  # of further ids
 
 
-def written(value: Any) -> str:
+def written(value: Any, write_part: _Write | None = None) -> str:
     """Write a value with its class and all its state. Raises TypeError if that is impossible."""
     kind: Any = type(value)
     if kind is int or kind is str:  # `str` of an int limits the number of digits
@@ -43,13 +46,13 @@ def written(value: Any) -> str:
         # The module of these classes depends on the version of Python.
         return f"{'windows_' if isinstance(value, PureWindowsPath) else ''}path({str(value)!a})"
     text = _scalar_text(value)
-    return f"{class_text(kind)}({','.join(_parts(value)) if text is None else ascii(text)})"
+    return f"{class_text(kind)}({','.join(_parts(value, write_part or written)) if text is None else ascii(text)})"
 
 
-def text_of(value: object) -> str:
-    """Return what `written` does, or "" for a value without a stable text."""
+def text_of(value: object, write: _Write = written) -> str:
+    """Return what `write` does, or "" for a value without a stable text."""
     try:
-        return written(value)
+        return write(value)
     except TypeError, RecursionError:
         return ""
 
@@ -80,6 +83,17 @@ def module_name(module: str) -> str:
         return module
     main = sys.modules[module]
     return main.__spec__.name if main.__spec__ else PurePath(getattr(main, "__file__", module)).stem
+
+
+@lru_cache(1024)
+def name_by_file(module: str) -> str:
+    """Name a module by its file and the packages around it. That does not depend on a program's `sys.path`."""
+    if not isinstance(file := getattr(sys.modules.get(module), "__file__", None), str):
+        return module_name(module)
+    path = Path(file).absolute()
+    packages = takewhile(lambda one: (one / "__init__.py").exists(), path.parents)
+    names = [path.name.partition(".")[0], *(one.name for one in packages)]
+    return ".".join(name for name in reversed(names) if name != "__init__")
 
 
 def runs_by_path_in_package(names: dict[str, Any]) -> bool:
@@ -162,40 +176,40 @@ def _zone_text(value: datetime | time) -> str:
     return repr(zone)
 
 
-def _parts(value: Any) -> list[str]:
+def _parts(value: Any, write: _Write) -> list[str]:
     kind: Any = type(value)
     if kind in (list, tuple, set, frozenset, *DICTS, OrderedDict):
-        return _content(kind, value)
+        return _content(kind, value, write)
     layout, own = layout_of(kind), getattr(value, "__dict__", {})
     assigned = {name: own[name] for name in layout.skipped.intersection(own) if _is_assigned(value, name, own[name])}
     base, attributes = layout.base, attributes_of(value) | assigned
     if dataclasses.is_dataclass(kind):  # also its private fields count, which can be left at the default in the class
         attributes = {field.name: getattr(value, field.name) for field in dataclasses.fields(kind)} | attributes
     if layout.is_record:
-        return _parts(_record_state(value, fields_of(value) | attributes)) + _content(base, value)
+        return _parts(_record_state(value, fields_of(value) | attributes), write) + _content(base, value, write)
     if isinstance(value, str | PurePath) or (isinstance(value, tuple) and hasattr(kind, "_fields")):
-        content = _content(base, value)
+        content = _content(base, value, write)
     elif _is_generated_id(value):  # libraries have subclasses of both
         content = [ascii(str(value))]
     else:
         raise TypeError(f"it is or contains a value of type {kind.__name__}")
-    return content + ([f"attributes={written(attributes)}"] if attributes else [])
+    return content + ([f"attributes={write(attributes)}"] if attributes else [])
 
 
-def _content(base: Any, value: Any) -> list[str]:
+def _content(base: Any, value: Any, write: _Write) -> list[str]:
     """Write what a value holds as an instance of the standard class `base`."""
     if base in (list, tuple):
-        return [*map(written, base.__iter__(value))]
+        return [*map(write, base.__iter__(value))]
     if base in (set, frozenset):
-        return sorted(map(written, base.__iter__(value)))
+        return sorted(map(write, base.__iter__(value)))
     if base in DICTS:
-        return sorted(map(written, base.items(value)))
+        return sorted(map(write, base.items(value)))
     if base is OrderedDict:
-        return [*map(written, OrderedDict.items(value))]
+        return [*map(write, OrderedDict.items(value))]
     if base in (str, PurePath):
         return [ascii(base.__str__(value))]
     if base is object:
-        return [*map(written, value.args)] if isinstance(value, BaseException) else []
+        return [*map(write, value.args)] if isinstance(value, BaseException) else []
     raise TypeError(f"it is or contains a {type(value).__name__}, which inherits from {base.__name__}")
 
 

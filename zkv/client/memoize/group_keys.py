@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 
 from zkv.client.memoize.keys import CallKeys
+from zkv.client.memoize.spellings import spellings_of
 from zkv.core.apps.memoize.groupings import KEY_SUFFIX, Grouping, Groupings, mark_of
 from zkv.core.apps.memoize.sources import Keys
 from zkv.errors import InvalidRequest
@@ -19,7 +20,7 @@ class GroupKeys:
             calls.require_parameter(group, "group")
         self._parameter = group if isinstance(group, str) else ""
         self._calls = calls
-        self._whole: Keys = (calls.with_suffix("#"),)
+        self._whole: Keys = tuple(calls.with_suffix("#", name) for name in calls.names)
         self.of_function: Keys = self._whole if group else ()
         declared: Grouping = tuple(sorted({"", self._parameter})) if group else ()
         # What the last miss has found. Another thread can replace it, so a call takes it only once.
@@ -40,31 +41,33 @@ class GroupKeys:
                 raise InvalidRequest(f"this call of {self._calls.name} has no group", advice=f"pass {name}")
             for value in values:
                 # Equal values of other types can have different keys.
-                group = self._remembered(name, value) if type(value) in (str, int) else self._of_value(name, value)
-                if group not in keys:
-                    keys += (group,)
-        return keys
+                keys += self._remembered(name, value) if type(value) in (str, int) else self._of_value(name, value)
+        return tuple(dict.fromkeys(keys))
 
     def marks_of_call(self, args: tuple[object, ...], kwargs: Mapping[str, object], grouping: Grouping) -> list[bytes]:
         """Return the mark for each key that `of_call` gives. Only a miss needs them."""
-        marks = {self._whole[0]: mark_of("")} if grouping else {}
+        marks = dict.fromkeys(self._whole, mark_of("")) if grouping else {}
         for name in grouping[1:]:
-            marks |= {self._of_value(name, value): mark_of(name) for value in self._calls.values_of(name, args, kwargs)}
+            for value in self._calls.values_of(name, args, kwargs):
+                marks |= dict.fromkeys(self._of_value(name, value), mark_of(name))
         return list(marks.values())
 
-    def of_group(self, value: object) -> bytes:
-        """Return the key of a group's generation. Raises InvalidRequest if no parameter forms groups."""
+    def of_group(self, value: object) -> Keys:
+        """Return a group's generations, in all spellings. Raises InvalidRequest if no parameter forms groups."""
         if not self._parameter:
             what = f"the results of {self._calls.name} are not grouped by a parameter"
             raise InvalidRequest(what, advice='give memoize `group="PARAMETER"`')
-        return self._of_value(self._parameter, value)
+        return tuple(dict.fromkeys(key for one in spellings_of(value) for key in self._of_value(self._parameter, one)))
 
-    def _of_value(self, parameter: str, value: object) -> bytes:
-        return self._calls.with_suffix("#" + self._calls.digest(parameter, value))
+    def _of_value(self, parameter: str, value: object) -> Keys:
+        calls = self._calls
+        return tuple(
+            calls.with_suffix("#" + one, name) for one in calls.digests(parameter, value) for name in calls.names
+        )
 
-    def of_all(self) -> bytes:
-        """Return the key of the function's generation. Raises InvalidRequest if it has none."""
+    def of_all(self) -> Keys:
+        """Return the function's generation under each of its names. Raises InvalidRequest if it has none."""
         if not self.of_function:
             what = f"a transaction can invalidate the results of {self._calls.name} only one by one"
             raise InvalidRequest(what, advice='give memoize `group=True` or `group="PARAMETER"`')
-        return self.of_function[0]
+        return self.of_function

@@ -14,7 +14,8 @@ from typing import Any, Final, TypeAlias
 
 from zkv import limits
 from zkv.client.memoize.arguments import id_as_text, text_of, written
-from zkv.client.memoize.names import function_name
+from zkv.client.memoize.equal_values import USUAL, common_text, usual_form
+from zkv.client.memoize.names import FunctionName, function_name
 from zkv.client.memoize.signatures import TAKEN, VARIADIC, declared_by, positional_names
 from zkv.client.memoize.spellings import spellings_of
 from zkv.core.client.codecs.annotations import signature_of
@@ -36,6 +37,7 @@ class CallKeys:
     An invalidation also deletes the keys that the call has with other spellings of its ids, such as "7" for 7.
     An int that is annotated as `int` needs none, which keeps most invalidations at one key: a call that passes "7"
     there has the key of 7 too. A text does not show its enum, so a call with an enum also has the key of that text.
+    A call also has the key of its `equal_values`, and each key under the further `names` of its function.
     """
 
     def __init__(
@@ -53,10 +55,12 @@ class CallKeys:
         self._positional = positional_names(declared.signature)
         self._takes_keywords = any(one.kind is Parameter.VAR_KEYWORD for one in self._parameters.values())
         self._defaults = {name: one.default for name, one in self._parameters.items() if one.default is not one.empty}
-        self.name, self.state = function_name(function) if name is None else (name, "")
+        self.names, self.state, self.old_state = function_name(function) if name is None else FunctionName((name,))
+        self.name = self.names[0]
         self.app = app
         self.unstored = self.with_suffix(":" + "?" * 40)  # no row has this key; making it refuses a long name
         self.prefix, _, self._after = self.unstored.rpartition(b"?" * 40)
+        self.prefixes = [self.with_suffix(":?", one).rpartition(b"?")[0] for one in self.names]
         self._readings = lru_cache(256)(self._find_readings)
         if isinstance(ignore, str | bytes) or not isinstance(ignore, Iterable):
             raise InvalidRequest(f"ignore must be a list of parameter names, not {ignore!r}")
@@ -76,7 +80,10 @@ class CallKeys:
         self._default_texts = {name: text_of(self._defaults[name]) for name in self._defaults.keys() - self._ignored}
         self._default_texts |= {ascii(name): text for name, text in self._default_texts.items()}  # see `_as_spelled`
         self._default_spellings = {
-            name: {*map(text_of, spellings_of(self._defaults[name]))} for name in self._defaults.keys() - self._ignored
+            name: {
+                text_of(one, write) for one in spellings_of(self._defaults[name]) for write in (written, common_text)
+            }
+            for name in self._defaults.keys() - self._ignored
         }
         self._default_spellings |= {ascii(name): texts for name, texts in self._default_spellings.items()}
         # A wrapper that takes leading arguments for itself passes each other one to an earlier parameter.
@@ -108,6 +115,7 @@ class CallKeys:
     def _keys_of(self, readings: list[_Reading], args: tuple[object, ...], kwargs: _Named) -> tuple[bytes, ...]:
         values, defaults, keys = (*args, *kwargs.values(), *self._defaults.values()), self._default_spellings, []
         plain = self._plain(values, readings[0])
+        is_usual = USUAL.issuperset(map(type, values))
         for reading in readings:
             texts = {name: text_of(_taken(values, place)) for name, place in reading.items()}
             if (key := self._key(texts)) == self.unstored and _FIRST_TAKEN in reading:
@@ -117,9 +125,14 @@ class CallKeys:
                 keys.append(self._without_defaults(texts))
             if plain and key != self.unstored:
                 keys.append(self._without_defaults({name: text_of(_taken(plain, at)) for name, at in reading.items()}))
+            if not is_usual and key != self.unstored:
+                common = {name: text_of(_taken(plain or values, at), common_text) for name, at in reading.items()}
+                keys.append(self._without_defaults(common) if common != texts else key)
         if keys.count(self.unstored) == len(keys):
             for name, place in readings[0].items():
                 self._written(name, _taken(values, place))
+        for prefix in self.prefixes[1:]:
+            keys += [prefix + key.removeprefix(self.prefix) for key in keys if key != self.unstored]
         return tuple(dict.fromkeys(keys))
 
     def _plain(self, values: tuple[object, ...], reading: _Reading) -> tuple[object, ...]:
@@ -178,8 +191,8 @@ class CallKeys:
         return ignored, {readings[0][name] for name in self._integers}
 
     def is_of_call(self, key: bytes) -> bool:
-        """Whether a key with `prefix` is of this function. The keys of other names or data can begin alike."""
-        return re.fullmatch(b"[0-9a-f]{40}" + self._after, key.removeprefix(self.prefix)) is not None
+        """Whether a key with one of the `prefixes` is of this function. Other keys can begin alike."""
+        return any(re.fullmatch(b"[0-9a-f]{40}" + self._after, key.removeprefix(one)) for one in self.prefixes)
 
     def require_parameter(self, parameter: str, option: str) -> None:
         """Raise InvalidRequest, which names `option`, unless this parameter has one value and is part of the key."""
@@ -192,11 +205,14 @@ class CallKeys:
         values, readings = (*args, *kwargs.values(), *self._defaults.values()), self._needed_readings(args, kwargs)
         return [*filter(text_of, [values[reading[parameter]] for reading in readings if parameter in reading])]
 
-    def digest(self, parameter: str, value: object) -> str:
-        """Return the digest of a group's value. An id has the group of its text, which a URL or a job may carry."""
-        if (text := id_as_text(value)) is not None:
-            value = text
-        return blake2b(f"{parameter}={self._written(parameter, value)}".encode(), digest_size=20).hexdigest()
+    def digests(self, parameter: str, value: object) -> list[str]:
+        """Return the digest of a group's value, and that of its `equal_values` if it differs.
+
+        An id has the group of its text, which a URL or a job may carry.
+        """
+        own, usual = (one if (text := id_as_text(one)) is None else text for one in (value, usual_form(value)))
+        texts = dict.fromkeys([self._written(parameter, own), common_text(usual)])
+        return [blake2b(f"{parameter}={text}".encode(), digest_size=20).hexdigest() for text in texts]
 
     def _parameter(self, name: object, option: str) -> Parameter:
         if not isinstance(name, str) or name not in self._parameters:
@@ -248,9 +264,9 @@ class CallKeys:
         digest = blake2b(",".join(map("=".join, texts.items())).encode(), digest_size=20).hexdigest()
         return self.prefix + digest.encode() + self._after if all(texts.values()) else self.unstored
 
-    def with_suffix(self, suffix: str) -> bytes:
+    def with_suffix(self, suffix: str, name: str = "") -> bytes:
         """Return a key of this function. The suffix begins with ":" for a call, and with "#" for a generation."""
-        key = key_bytes(f"{self.name}{suffix}")
+        key = key_bytes(f"{name or self.name}{suffix}")
         return key_bytes(apps.result_key(self.app, key)) if self.app else key
 
     def _written(self, name: str, value: object) -> str:

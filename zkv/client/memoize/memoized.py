@@ -6,11 +6,13 @@ from contextlib import suppress
 from functools import cache, lru_cache, update_wrapper, wraps
 from typing import TYPE_CHECKING, Any, Protocol, Self, TypeAlias, cast
 
+from zkv.client.finished_protocol import known_finished
 from zkv.client.locks.blocking import lock_owner
 from zkv.client.memoize.enclosing import ENCLOSING, computing, may_claim, report_failure, report_result
 from zkv.client.memoize.group_keys import GroupKeys
 from zkv.client.memoize.keys import CallKeys
 from zkv.client.memoize.labels import label_of, result_types, return_type
+from zkv.client.memoize.signatures import without_local_cache
 from zkv.client.renewal import AsyncRenewed, Renewed
 from zkv.client.runners import run, run_async, run_to_end
 from zkv.client.shared_methods import twin_of
@@ -73,8 +75,8 @@ class MemoizedTransaction[**P]:
         """Drop all results of the function at the commit. Raises InvalidRequest without the option `group`."""
         self._delete_generation(self._groups.of_all())
 
-    def _delete_generation(self, key: bytes) -> None:
-        self._delete(key)
+    def _delete_generation(self, keys: Keys) -> None:
+        self._delete(*keys)
         use = b"%d %d" % (id(self._groups), self._place())  # a transaction sweeps each function once
         self._txn._buffer.write_timed(self._table, use, self._sweep, lambda *_: (), name=use, subject=None)
 
@@ -115,9 +117,10 @@ class _Function[**P, R]:
         self._client = client
         self._codec: TableCodec[R] = codec
         self._policy = policy
-        self._function = function
+        self._function = without_local_cache(function)
         types = cache(lambda: result_types(function, codec.given))  # the module can define a type after the function
         self._label = lru_cache(256)(lambda form: label_of(types(), self._keys.state + form))
+        self._old_label = lru_cache(256)(lambda form: label_of(types(), self._keys.old_state + form))
         update_wrapper(cast(Any, self), function, updated=())
 
     def within(self, txn: TransactionWrites) -> MemoizedTransaction[P]:
@@ -131,13 +134,14 @@ class _Function[**P, R]:
             yield from self._drop_generation(self._groups.of_all())
         else:
             refuse_plain_write(self._client.ask)
-            yield from drop_results(self._codec.name, self._keys.prefix, lambda key, _: self._keys.is_of_call(key))
+            for prefix in self._keys.prefixes:
+                yield from drop_results(self._codec.name, prefix, lambda key, _: self._keys.is_of_call(key))
 
-    def _drop_generation(self, key: bytes) -> Steps[None]:
+    def _drop_generation(self, keys: Keys) -> Steps[None]:
         refuse_plain_write(self._client.ask)
         table, own = self._codec.name, self._groups.groupings
-        steps: list[Steps[Any]] = [result_of(ops.delete(key, table=table)), sweep(table, own.key, own.declared)]
-        yield from concurrently(steps)
+        deletions: list[Steps[Any]] = [result_of(ops.delete(key, table=table)) for key in keys]
+        yield from concurrently([*deletions, sweep(table, own.key, own.declared)])
 
     def _keys_of(self, args: _Args, kwargs: _Kwargs, grouping: Grouping) -> tuple[Keys, Keys]:
         """Return the keys of a call, and those of its groups."""
@@ -164,7 +168,8 @@ class _Function[**P, R]:
             return hit
         row = (read[key] and unpack_row_with_ttl(read[key])[0].value) if isinstance(read, dict) else read
         if row and is_taken(row, label):
-            return None
+            stamp = None if ENCLOSING.get() else stamp_in(keys, read)
+            return None if stamp is None else hit_in(codec, key, row, stamp, self._old_label(form))
         entry: MemoEntry[R]
         if isinstance(read, dict):
             entry = GroupedEntry(codec, keys, label, policy, now_ms, read, taken)
@@ -205,7 +210,7 @@ class Memoized[**P, R](_Function[P, R]):
                 self._groups.follow(entry.regrouped)
                 return self(*args, **kwargs)
             with _Claim(client.ask, entry) as claim, computing(entry, client.ask, self._tenant):
-                return claim._run(entry.store(self._function(*args, **kwargs)))
+                return claim._run(entry.store(self._function(*args, **kwargs), known_finished(client.ask)))
         except BaseException as error:
             if not isinstance(error, Outdated):
                 report_failure()
@@ -298,7 +303,8 @@ class AsyncMemoized[**P, R](_Function[P, R]):
                 return await self(*args, **kwargs)
             async with _AsyncClaim(client.ask, entry):
                 with computing(entry, client.ask, self._tenant):
-                    return await run_async(client.ask, entry.store(await self._function(*args, **kwargs)))
+                    result = await self._function(*args, **kwargs)
+                    return await run_async(client.ask, entry.store(result, known_finished(client.ask)))
         except BaseException as error:
             if not isinstance(error, Outdated):
                 report_failure()

@@ -3,7 +3,8 @@
 The name of a `def` belongs to what its module defines under that name, decorators included. Any other wrapper of that
 function gets a digest of its own name and of the values that it captures. It is refused if these have no stable text.
 
-Many programs have a main module of one name. So the label of a function in such a module covers the module's source.
+Two programs can have different modules of one name, so a function's label covers the source of its module. They can
+also import one module by different names, so a function also has the keys of its name by the module's file.
 """
 
 import inspect
@@ -12,7 +13,7 @@ import logging
 from functools import WRAPPER_ASSIGNMENTS, partial
 from hashlib import blake2b
 from types import CodeType, FunctionType, ModuleType, SimpleNamespace
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from zkv.client.memoize.arguments import (
     MAIN_MODULES,
@@ -20,6 +21,7 @@ from zkv.client.memoize.arguments import (
     found_by_name,
     full_name,
     module_name,
+    name_by_file,
     runs_by_path_in_package,
     text_of,
     written,
@@ -33,21 +35,36 @@ _MODULES: Final[dict[str, str]] = {}  # by file: the name of the first module th
 _LINES: Final[dict[tuple[str, str], int]] = {}  # by file and place: the line of the first wrapper that had the place
 
 
-def function_name(function: Any) -> tuple[str, str]:
-    """Return the name for a callable's keys, and a text for its labels. Raises InvalidRequest if it has no name."""
+class FunctionName(NamedTuple):
+    """The `names` in the keys of a callable, beginning with that of its results, and a `state` for its labels.
+
+    `old_state` is in the labels of an older form of results, which a call reads but never writes. Those lack the keys
+    of equal values, so under one label, the writers of the two forms would replace each other's results.
+    """
+
+    names: tuple[str, ...]
+    state: str = "named"
+    old_state: str = ""
+
+
+def function_name(function: Any) -> FunctionName:
+    """Name a callable. Raises InvalidRequest if it has no name."""
     function = without_caches(function)
     inner = inspect.unwrap(function, stop=inspect.ismethod)
     if not inspect.isfunction(inner) or inner.__name__ == "<lambda>" or inner.__closure__:
         raise _refusal(function, "it is a closure, a lambda, or not a plain function")
     _require_one_module_name(function, inner)
-    name, program = full_name(inner), _program(inner)
+    names = [full_name(inner), f"{name_by_file(inner.__module__)}.{inner.__qualname__}"]
     if _owns_name(function, inner):
-        _reserve(name, function, inner)
-        return name, program
-    try:
-        return f"{name}.{blake2b(_captured(function, (inner,)).encode(), digest_size=16).hexdigest()}", program
-    except (TypeError, ValueError, RecursionError) as error:
-        raise _refusal(function, f"its wrapper captures a value that cannot be part of a key ({error})") from None
+        _reserve(names[0], function, inner)
+    else:
+        try:
+            wrapper = blake2b(_captured(function, (inner,)).encode(), digest_size=16).hexdigest()
+        except (TypeError, ValueError, RecursionError) as error:
+            raise _refusal(function, f"its wrapper captures a value that cannot be part of a key ({error})") from None
+        names = [f"{name}.{wrapper}" for name in names]
+    is_program = inner.__module__ in MAIN_MODULES and "." not in module_name(inner.__module__)
+    return FunctionName(tuple(dict.fromkeys(names)), source := _source_digest(inner), source if is_program else "")
 
 
 def _require_one_module_name(function: Any, inner: FunctionType) -> None:
@@ -61,10 +78,7 @@ def _require_one_module_name(function: Any, inner: FunctionType) -> None:
         raise InvalidRequest(f"{what}, {first} and {module}", advice=advice + "import it by one of them")
 
 
-def _program(inner: FunctionType) -> str:
-    """Return a digest of the source if the function is in a main module outside a package. Others need none."""
-    if inner.__module__ not in MAIN_MODULES or "." in module_name(inner.__module__):
-        return ""
+def _source_digest(inner: FunctionType) -> str:
     code = inner.__code__
     source = "".join(linecache.getlines(code.co_filename, inner.__globals__))  # `python -c` has none
     constants = [text_of(one) for one in code.co_consts]

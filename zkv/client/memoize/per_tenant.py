@@ -138,7 +138,7 @@ class _PerTenant[**P, R](_Function[P, R]):
     def _invalidate_all_in(self, results: TenantResults) -> Steps[None]:
         if self._groups.of_function:
             return results.delete_generation(self._groups.of_all(), self._groups.groupings)
-        return results.delete_all(self._keys.prefix, self._keys.is_of_call)
+        return results.delete_all(self._keys.prefixes, self._keys.is_of_call)
 
 
 def _blocking(public: Callable[..., Any], steps: Callable[..., Steps[None]]) -> Any:

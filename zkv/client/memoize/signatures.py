@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from zkv.client.memoize.forwarding import forwards_positions
 from zkv.core.client.codecs.annotations import signature_of
+from zkv.errors import InvalidRequest
 
 VARIADIC: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 TAKEN: Final = "_taken_"  # with a number, it names an argument that a wrapper may take out of `*args`
@@ -22,9 +23,27 @@ _LRU_CACHE: Final = type(cache(len))
 
 def without_caches(function: Any) -> Any:
     """Return the function inside `lru_cache` and `memoize`, which change neither arguments nor results."""
-    while isinstance(function, _LRU_CACHE) or type(function).__module__ == "zkv.client.memoize.memoized":
+    while _is_cache(function):
         function = function.__wrapped__
     return function
+
+
+def without_local_cache(function: Any) -> Any:
+    """Return what `memoize` must call: `lru_cache` would still return a result after its invalidation.
+
+    Raises InvalidRequest for such a cache below another wrapper.
+    """
+    while isinstance(function, _LRU_CACHE):
+        function = function.__wrapped__
+    inner = inspect.unwrap(function.func if isinstance(function, partial) else function, stop=_is_cache)
+    if isinstance(inner, _LRU_CACHE) and inner.cache_parameters()["maxsize"] != 0:
+        what = f"{function!r} calls a function with `functools.cache` or `lru_cache`, which no invalidation reaches"
+        raise InvalidRequest(what, advice="remove that decorator; the client's read cache keeps hits in memory")
+    return function
+
+
+def _is_cache(function: object) -> bool:
+    return isinstance(function, _LRU_CACHE) or type(function).__module__ == "zkv.client.memoize.memoized"
 
 
 class Declared(NamedTuple):

@@ -70,9 +70,9 @@ class TenantResults:
             lambda now: result_of(ops.mdelete([self.key(now, key) for key in keys], table=apps.TABLE))
         )
 
-    def delete_generation(self, key: bytes, own: Groupings) -> Steps[None]:
-        """Delete a generation, and the results that lack its group. Raises NoSuchTenant."""
-        yield from self.delete((key,))
+    def delete_generation(self, keys: Keys, own: Groupings) -> Steps[None]:
+        """Delete generations, and the results that lack their group. Raises NoSuchTenant."""
+        yield from self.delete(keys)
         found = self.cached() or (yield from self.read())  # it has the id that the deletion has bound
         yield from sweep(apps.TABLE, own.key, own.declared, partial(self.key, found))
 
@@ -93,11 +93,14 @@ class TenantResults:
             subject=None,
         )
 
-    def delete_all(self, prefix: bytes, is_wanted: Callable[[bytes], bool]) -> Steps[None]:
-        """Delete the wanted rows with this prefix, as `drop_results` does. Raises NoSuchTenant."""
+    def delete_all(self, prefixes: Sequence[bytes], is_wanted: Callable[[bytes], bool]) -> Steps[None]:
+        """Delete the wanted rows with these prefixes, as `drop_results` does. Raises NoSuchTenant."""
 
         def drop(found: Found) -> Steps[None]:
-            own = self.key(found, prefix)
+            for prefix in prefixes:
+                yield from drop_prefix(prefix, self.key(found, prefix))
+
+        def drop_prefix(prefix: bytes, own: bytes) -> Steps[None]:
             return drop_results(apps.TABLE, own, lambda key, _: is_wanted(prefix + key[len(own) :]))
 
         return self._between_reads(drop)

@@ -5,7 +5,7 @@ from datetime import time, timedelta
 from decimal import Decimal
 from enum import Enum, IntFlag
 from ipaddress import IPv4Address
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 from uuid import UUID
 
 import msgspec
@@ -30,6 +30,11 @@ class Rights(IntFlag):
 
 class Plan(Enum):
     free = "free"
+
+
+class Pair[T](NamedTuple):
+    first: T
+    name: str
 
 
 class Cat(msgspec.Struct, tag=True, forbid_unknown_fields=True):
@@ -106,6 +111,8 @@ def fitted(mapping: ModelMapping[Any], text: str, *, has_code: bool = False) -> 
         (tuple[Decimal, float], "[1, 4.50]", (Decimal(1), 4.5)),
         (IPv4Address, '"10.0.0.1"', IPv4Address("10.0.0.1")),
         (dict[int, Any], '{"1": [[[[[2]]]]]}', {1: [[[[[2]]]]]}),
+        (Pair[int] | str, '[1, "a"]', Pair(1, "a")),
+        (Literal["a"] | int, '"a"', "a"),
         (Cat | Dog, '{"type": "Dog", "name": "Rex"}', Dog("Rex")),
         (list[list[list[list[int]]]], "[[[[]]]]", [[[[]]]]),
     ],

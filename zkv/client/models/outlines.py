@@ -5,6 +5,7 @@ from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum, EnumType, Flag
+from types import GenericAlias
 from typing import Any, Final, Literal
 from uuid import UUID
 
@@ -67,7 +68,7 @@ def _of_shape(shape: Shape, levels: int) -> FieldOutline:
             return _ANYTHING
         value = FieldOutline("", () if "" in types else types, allows_none=shape.allows_none, choices=_choices(shape))
         if len(shape.options) > 1 and not value.choices:
-            options = (Shape(kind[arguments] if arguments else kind) for kind, arguments in shape.options)
+            options = (Shape(GenericAlias(kind, arguments) if arguments else kind) for kind, arguments in shape.options)
             return replace(value, alternatives=tuple(_of_shape(one, levels) for one in options))
         kind, arguments = shape.options[0]
         if types not in (("array",), ("object",)):

@@ -113,9 +113,9 @@ def column_names(header: Sequence[str] | None, width: int, reading: Reading) -> 
     names = ", ".join(columns)
     if reading.key and reading.key not in columns:
         raise InvalidRequest(f"{source} has no column {reading.key!r}: {names}", advice="use --key with one of them")
+    advice = f"skip the lines above the header with --skip-lines N, {RENAME_ADVICE}"
     if columns.count("") > 1:
-        what = f"the header has columns without a name: {names}"
-        raise InvalidRequest(what, advice=f"skip the lines above the header with --skip-lines N, {RENAME_ADVICE}")
+        raise InvalidRequest(f"the header has columns without a name: {names}", advice=advice)
     if repeated := [name for name, count in Counter(columns).items() if count > 1]:
-        raise InvalidRequest(f"the header has a column twice: {', '.join(repeated)}", advice=RENAME_ADVICE)
+        raise InvalidRequest(f"the header has a column twice: {', '.join(repeated)}", advice=advice)
     return columns

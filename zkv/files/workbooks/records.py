@@ -23,7 +23,7 @@ from zkv.files.workbooks.cells import Cell, Row, Sheet, text_of
 
 _HEAD_ROWS: Final = 1_000
 _KINDS: Final = {"str": "text", "bool": "booleans", "datetime": "dates"}  # all others are numbers
-_AMBIGUOUS: Final = re.compile(r"[^0-9]*[0-9]{1,3},[0-9]{3}[^0-9]*")
+_ONE_COMMA: Final = re.compile(r"[^0-9]*[0-9]+,[0-9]+[^0-9]*")  # no number of a sheet shows the decimal mark
 
 
 def sheet_lines(sheet: Sheet, reading: Reading) -> Iterator[Line]:
@@ -130,10 +130,8 @@ class _Column:
         self._first: dict[type, str] = {}  # a cell of each class, for a message
 
     def add(self, line: int, cell: Cell) -> None:
-        if self._lacks_mark and isinstance(cell, str) and _AMBIGUOUS.fullmatch(cell):
-            what = (
-                f"column {self.name!r} is ambiguous: the text {quoted_cell(cell, line)} can have decimals or thousands"
-            )
+        if self._lacks_mark and isinstance(cell, str) and _ONE_COMMA.fullmatch(cell):
+            what = f"column {self.name!r}: the text {quoted_cell(cell, line)} can have a decimal comma"
             raise InvalidRequest(what, advice="use --decimal comma or --decimal point")
         if self._typed is not None:
             self._typed.add(line, text_of(cell, self._mark))

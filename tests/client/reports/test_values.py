@@ -162,14 +162,14 @@ def test_value_that_does_not_fit_fails_only_the_reports_of_its_column(app: zkv.A
     invoices = invoices_of(app, a=["1.50"])
     with app.tenant("a"):
         invoices.raw.insert_one({"_id": 77, "total": total, "state": "open"})
-        with pytest.raises(zkv.CodecError, match=r"document 77 of .*invoices does not fit the column `total`"):
+        with pytest.raises(zkv.CodecError, match=r"77 of invoices of the tenant a does not fit the column `total`"):
             app.sql("SELECT state, total FROM invoices").to_list()
         assert only(app.sql("SELECT count(state) FROM invoices")) == 2
         invoices.raw.update_one({"_id": 77}, {"$set": {"total": 2}})
         assert only(app.sql("SELECT sum(total) FROM invoices")) == Decimal("3.5")
 
 
-def test_decimals_share_a_scale_that_widens(app: zkv.App) -> None:
+def test_scale_of_a_column_widens(app: zkv.App) -> None:
     invoices, total = invoices_of(app, a=["1.00"]), "SELECT sum(total) FROM invoices"
     with app.tenant("a"):
         assert str(only(app.sql(total))) == "1.00"
@@ -200,8 +200,11 @@ def test_decimals_share_a_scale_that_widens(app: zkv.App) -> None:
         ("SELECT id FROM invoices WHERE total = '100.251'", []),
         ("SELECT id FROM invoices WHERE id >= '0.4'", []),
         ("SELECT sum(total) FROM invoices UNION ALL SELECT sum(total * total) FROM invoices", []),
-        ("SELECT median(total) FROM invoices", []),
-        ("SELECT quantile_cont(total, [0.5]) OVER () FROM invoices", []),
+        ("SELECT list_median(list(total)) FROM invoices", []),
+        ("SELECT coalesce(sum(total)::DECIMAL(38, 2), ?) FROM invoices WHERE id >= ?", [Decimal("0.001"), 0]),
+        ("SELECT coalesce({'a': total, 'b': 0.001}, {'b': sum(total), 'a': 0.001}) FROM invoices GROUP BY total", []),
+        ("SELECT lag(total::DECIMAL(9, 2), 1, 0.001) OVER () FROM invoices", []),
+        ("SELECT total * total % ? FROM invoices", [Decimal("1E-30")]),
     ],
 )
 def test_query_that_would_round_is_refused(app: zkv.App, query: str, values: list[Any]) -> None:
@@ -237,8 +240,6 @@ def test_time_zone_shifts_a_time_the_right_way_or_is_refused(app: zkv.App) -> No
         ]:
             with pytest.raises(zkv.InvalidRequest, match="the wrong way"):
                 value(*wrong)
-        with pytest.raises(zkv.InvalidRequest, match="could be either"):
-            value(f"date_trunc('day', {local})")
     assert only(app.sql(f"SELECT TIMESTAMPTZ '{MADE}' {berlin}")).isoformat() == "2026-02-01T00:30:00"
 
 
@@ -321,20 +322,6 @@ def test_rows_become_models(app: zkv.App) -> None:
         assert list(app.sql(query, into=Month)) == [Month(date(2026, 1, 1), Decimal(3))]
         with pytest.raises(zkv.CodecError, match="not a valid Month"):
             app.sql("SELECT 1 AS revenue", into=Month).to_list()
-
-
-def test_naive_times_stay_naive_and_mix_with_no_others(app: zkv.App) -> None:
-    naive = MADE.replace(tzinfo=None)
-    invoices_of(app, a=[1])
-    app.collection("local", Invoice, times="naive").insert_one(Invoice(0, Decimal(1), made=naive))
-    assert only(app.sql("SELECT made FROM local WHERE made = ?", [naive])) == naive
-    with app.tenant("a"):
-        for table, value in (("local", MADE), ("invoices", naive)):
-            with pytest.raises(zkv.InvalidRequest, match="time zone"):
-                app.sql(f"SELECT 1 FROM {table} WHERE made = ?", [value])
-        with pytest.raises(zkv.InvalidRequest, match="could be either"):
-            app.sql("SELECT made FROM local JOIN invoices USING (made)").to_list()
-        assert only(app.sql("SELECT made::TIMESTAMPTZ FROM local JOIN invoices USING (made)")) == MADE
 
 
 @pytest.mark.parametrize("times", ["exact", "utc", "naive"])

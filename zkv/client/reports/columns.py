@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from math import isfinite
+from math import isfinite, isnan
 from typing import Any, Final, Literal, NamedTuple, TypeAlias
 from uuid import UUID
 
@@ -19,6 +19,7 @@ from zkv.client.models.shapes import Refused, Shape, has_fields, is_array
 from zkv.client.models.text_forms import is_stored_as_text
 from zkv.client.models.values import Values
 from zkv.client.reports.decimals import Digits
+from zkv.client.reports.expressions import Path
 from zkv.client.reports.json_values import as_json
 from zkv.client.reports.limits import DECIMAL_DIGITS_MAX, STRUCT_LEVELS_MAX
 from zkv.client.reports.secrets import is_secret
@@ -35,20 +36,22 @@ class Misfit(Exception):
 
 
 class ColumnType(NamedTuple):
-    """`convert` takes a stored value other than None, and widens the column's digits to it. It raises Misfit."""
+    """`convert` takes a stored value other than None, and widens the column's digits to it. It raises Misfit.
+
+    `numbers` and `times` have the path and the kind of each decimal, float and datetime within the type.
+    """
 
     template: str
     convert: Convert
-    has_times: bool = False
-
-    @property
-    def has_decimals(self) -> bool:
-        """Whether the type is or contains a DECIMAL."""
-        return _DECIMAL in self.template
+    numbers: tuple[tuple[Path, Literal["decimal", "float"]], ...] = ()
+    times: tuple[tuple[Path, Literal["utc", "naive"]], ...] = ()
 
     def sql(self, digits: Digits) -> str:
         """Return the type, whose decimals have these digits."""
-        return self.template.replace(_DECIMAL, digits.sql)
+        text = self.template
+        for path, kind in self.numbers:
+            text = text.replace(_DECIMAL, digits.at(path).sql, 1) if kind == "decimal" else text
+        return text
 
 
 class Column(NamedTuple):
@@ -93,7 +96,8 @@ def _type_of(shape: Shape, values: Values, outer: tuple[Shape, ...]) -> ColumnTy
     kinds = {kind for kind, _ in shape.options if kind is not Literal and not issubclass(kind, Enum)}
     kinds |= {type(one.value if isinstance(one, Enum) else one) for one in shape.choices if one is not None}
     if found := _JOINED.get(frozenset(map(_scalar_of, kinds))):
-        return found
+        is_naive = found.times and shape.is_naive(values.times == "naive")
+        return found._replace(times=(((), "naive"),)) if is_naive else found
     is_recursive = any(one.options == shape.options for one in outer)
     if kinds and not is_recursive and sum(bool(one.models) for one in outer) < STRUCT_LEVELS_MAX:
         if all(map(has_fields, kinds)):
@@ -114,15 +118,20 @@ def _struct(shape: Shape, values: Values, outer: tuple[Shape, ...]) -> ColumnTyp
         return json_type(shape, values)
     if not (fields := columns_of(declared, values, outer)):
         return json_type(shape, values)
-    steps = [(one.name, one.stored, one.type.convert) for one in fields]
+    steps = [(one.name, one.stored, one.type.convert, one.name.lower()) for one in fields]
 
     def convert(stored: Any, digits: Digits) -> Any:
         if type(stored) is not dict:
             raise _other_type(stored)
-        return {name: None if (one := stored.get(key)) is None else inner(one, digits) for name, key, inner in steps}
+        return {
+            name: None if (one := stored.get(key)) is None else inner(one, digits.fields[step])
+            for name, key, inner, step in steps
+        }
 
     template = ", ".join(f"{quoted(one.name)} {one.type.template}" for one in fields)
-    return ColumnType(f"STRUCT({template})", convert, any(one.type.has_times for one in fields))
+    numbers = tuple(((one.name.lower(), *path), kind) for one in fields for path, kind in one.type.numbers)
+    times = tuple(((one.name.lower(), *path), kind) for one in fields for path, kind in one.type.times)
+    return ColumnType(f"STRUCT({template})", convert, numbers, times)
 
 
 def _list(items: ColumnType) -> ColumnType:
@@ -131,7 +140,7 @@ def _list(items: ColumnType) -> ColumnType:
             raise _other_type(stored)
         return [None if one is None else items.convert(one, digits) for one in stored]
 
-    return ColumnType(f"{items.template}[]", convert, items.has_times)
+    return ColumnType(f"{items.template}[]", convert, items.numbers, items.times)
 
 
 def _map(entries: ColumnType) -> ColumnType:
@@ -140,7 +149,7 @@ def _map(entries: ColumnType) -> ColumnType:
             raise _other_type(stored)
         return {key: None if one is None else entries.convert(one, digits) for key, one in stored.items()}
 
-    return ColumnType(f"MAP(VARCHAR, {entries.template})", convert, entries.has_times)
+    return ColumnType(f"MAP(VARCHAR, {entries.template})", convert, entries.numbers, entries.times)
 
 
 def _other_type(stored: Any) -> Misfit:
@@ -164,7 +173,10 @@ def _integer(stored: Any, _: Digits) -> int:
 
 def _double(stored: Any, digits: Digits) -> float | str:
     if type(stored) is float:
-        return stored if isfinite(stored) else str(stored)
+        if isfinite(stored):
+            return stored
+        digits.has_nan |= isnan(stored)
+        return str(stored)
     if float(_integer(stored, digits)) != stored:
         raise Misfit("an integer that a float would round")
     return float(stored)
@@ -232,10 +244,10 @@ def _object_id(stored: Any, _: Digits) -> str:
 _SCALARS: Final[dict[type, ColumnType]] = {
     bool: ColumnType("BOOLEAN", _only(bool)),
     int: ColumnType("BIGINT", _integer),
-    float: ColumnType("DOUBLE", _double),
+    float: ColumnType("DOUBLE", _double, numbers=(((), "float"),)),
     str: ColumnType("VARCHAR", _only(str)),
-    Decimal: ColumnType(_DECIMAL, _decimal),
-    datetime: ColumnType("TIMESTAMP", _timestamp, has_times=True),  # with a zone, DuckDB groups many times slower
+    Decimal: ColumnType(_DECIMAL, _decimal, numbers=(((), "decimal"),)),
+    datetime: ColumnType("TIMESTAMP", _timestamp, times=(((), "utc"),)),  # with a zone, DuckDB groups far slower
     date: ColumnType("DATE", _date),
     time: ColumnType("TIME", _time),
     timedelta: ColumnType("INTERVAL", _interval),

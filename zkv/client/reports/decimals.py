@@ -1,8 +1,8 @@
 """Finds a DECIMAL type that has all digits of some values. DuckDB rounds a value that has more than its type."""
 
-from collections.abc import Iterable
+from collections import defaultdict
 from decimal import Decimal
-from typing import Final
+from typing import Final, NamedTuple
 
 from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
 
@@ -12,13 +12,20 @@ _USUAL_SCALE: Final = 9  # up to here, trailing zeros count, so that 1.50 stays 
 
 
 class Digits:
-    """The most digits that some decimals have before the point (`whole`), and after it (`scale`)."""
+    """The most digits that some decimals have before the point (`whole`), and after it (`scale`).
 
-    __slots__ = ("has_refused", "scale", "whole")
+    Floats record only `has_nan`. Each of the `fields` of a struct has digits of its own.
+    """
 
-    def __init__(self, whole: int = 1, scale: int = 0) -> None:
-        self.whole, self.scale = whole, scale
-        self.has_refused = False
+    __slots__ = ("fields", "has_nan", "scale", "whole")
+
+    def __init__(self) -> None:
+        self.whole, self.scale, self.has_nan = 1, 0, False
+        self.fields: dict[str, Digits] = defaultdict(Digits)
+
+    def at(self, path: tuple[str, ...]) -> "Digits":
+        """Return the digits of a field."""
+        return self.fields[path[0]].at(path[1:]) if path else self
 
     def add(self, value: Decimal) -> str | None:
         """Widen to the value, and return its text. Return None, and keep the digits, if no type has room for it."""
@@ -32,20 +39,9 @@ class Digits:
             after = after.rstrip("0")
         whole, scale = max(self.whole, len(before.lstrip("-"))), max(self.scale, len(after))
         if whole + scale > DECIMAL_DIGITS_MAX:
-            self.has_refused = True
             return None
         self.whole, self.scale = whole, scale
         return f"{before}.{after}" if after else before
-
-    @property
-    def fits(self) -> bool:
-        """Whether a type has room for these digits."""
-        return self.whole + self.scale <= DECIMAL_DIGITS_MAX
-
-    @property
-    def is_unusual(self) -> bool:
-        """Whether these digits can make a query fail that works for usual amounts."""
-        return self.has_refused or self.scale > _USUAL_SCALE or self.whole > _WHOLE_MIN
 
     @property
     def sql(self) -> str:
@@ -53,19 +49,45 @@ class Digits:
         return f"DECIMAL({min(max(self.whole, _WHOLE_MIN) + self.scale, DECIMAL_DIGITS_MAX)},{self.scale})"
 
 
-class ColumnDigits(tuple[tuple[str, str, int, int], ...]):
-    """The table, name, `whole` and `scale` of each column with decimals that a report reads."""
+class FieldDigits(NamedTuple):
+    """The digits that a column, or the field of a struct at `path` within it, had at one moment."""
+
+    table: str
+    column: str
+    path: tuple[str, ...]
+    whole: int
+    scale: int
+    has_nan: bool
+
+    @property
+    def name(self) -> str:
+        """Its name in a query."""
+        return ".".join([self.column, *self.path])
+
+    @property
+    def is_unusual(self) -> bool:
+        """Whether these digits can make a query fail that works for usual amounts."""
+        return self.scale > _USUAL_SCALE or self.whole > _WHOLE_MIN
+
+
+class ColumnDigits(tuple[FieldDigits, ...]):
+    """The digits of the decimals that a report reads, and of its floats that have a NaN."""
 
     __slots__ = ()
 
+    def within(self, table: str, column: str, path: tuple[str, ...] = ()) -> list[FieldDigits]:
+        """List those at or below a path."""
+        return [one for one in self if (one.table, one.column, one.path[: len(path)]) == (table, column, path)]
+
     def of(self, table: str, column: str) -> Digits:
         """Return the digits of a column. One that the report does not read has the fewest."""
-        return next((Digits(*one[2:]) for one in self if one[:2] == (table, column)), Digits())
+        found = Digits()
+        for one in self.within(table, column):
+            found.at(one.path).whole, found.at(one.path).scale = one.whole, one.scale
+        return found
 
-
-def widest(some: Iterable[Digits]) -> Digits:
-    """Return the digits that cover all of these. They may not fit."""
-    found = Digits()
-    for one in some:
-        found.whole, found.scale = max(found.whole, one.whole), max(found.scale, one.scale)
-    return found
+    def with_scale(self, scale: int) -> "ColumnDigits":
+        """Give these places to each field that has fewer, and has room for them."""
+        return ColumnDigits(
+            one._replace(scale=scale) if one.scale < scale <= DECIMAL_DIGITS_MAX - one.whole else one for one in self
+        )

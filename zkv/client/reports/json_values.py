@@ -34,7 +34,7 @@ def as_json(stored: Any, shape: Shape, values: Values) -> Any:
     if kind is datetime:
         if shape.allows(date) and not shape.allows(datetime) and stored.time() == time():
             return stored.date()
-        return stored if values.times == "naive" else stored.replace(tzinfo=UTC)
+        return stored if shape.is_naive(values.times == "naive") else stored.replace(tzinfo=UTC)
     return _scalar(stored)
 
 

@@ -13,8 +13,8 @@ OPEN_REPORTS_MAX: Single = 16  # At most this many reports load or run at once, 
 QUERIES_MAX: Single = 4  # At most this many reports compute or are checked at once. Further ones wait.
 # A query of a large copy uses at most this many threads. All other copies then compute in the threads of their callers.
 THREADS_MAX: Single = 4
-# The decimals of one report have at most this many digits: the most that any has before the point, plus the most that
-# any has after it. With more, the report raises CodecError or InvalidRequest.
+# The decimals of one field have at most this many digits: the most that any has before the point, plus the most that
+# any has after it. So has each result. With more, the report raises CodecError or InvalidRequest.
 DECIMAL_DIGITS_MAX: Single = 38
 STRUCT_LEVELS_MAX: Single = 8  # Nested models are structs down to this level. Deeper and recursive ones are JSON.
 PARAMETERS_MAX: Single = 10_000  # A query has at most this many parameters. With more, the report raises TooLarge.

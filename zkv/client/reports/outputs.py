@@ -10,12 +10,12 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, BinaryIO, Final, NamedTuple
 
 from zkv.client.reports.columns import quoted
-from zkv.client.reports.results import Query, require_own_names
+from zkv.client.reports.results import NESTED, Query, inner_types, require_own_names
+from zkv.client.reports.zones import Place
 
 _INTEGERS: Final = [sign + size for sign in ("", "u") for size in ("tinyint", "smallint", "integer", "bigint")]
 _HUGE: Final = ("hugeint", "uhugeint")
 _NUMBERS: Final = frozenset((*_INTEGERS, *_HUGE, "float", "double", "decimal"))
-_NESTED: Final = frozenset(("list", "array", "map", "struct", "tuple"))
 _ZONED: Final = {"timestamp_ns": "TIMESTAMPTZ_NS"} | dict.fromkeys(
     ("timestamp", "timestamp_s", "timestamp_ms"), "TIMESTAMPTZ"
 )
@@ -56,7 +56,7 @@ class _Column(NamedTuple):
 
     @property
     def text(self) -> str:
-        return self.json if self.kind.id in _NESTED else f"{self.value}::VARCHAR"
+        return self.json if self.kind.id in NESTED else f"{self.value}::VARCHAR"
 
     @property
     def json(self) -> str:
@@ -128,25 +128,25 @@ def _columns(query: Query, types: Types) -> list[_Column]:
     result = query.connection.sql(query.statement)
     require_own_names(result.columns)
 
-    def zoned(kind: Any) -> str:
-        return _ZONED[kind.id] if kind.id in _ZONED and query.in_utc() else str(kind)
+    def zoned(kind: Any, place: Place) -> str:
+        return _ZONED[kind.id] if kind.id in _ZONED and query.in_utc(place) else str(kind)
 
-    def held(kind: Any) -> str:
-        return types.get(kind.id, "VARCHAR") or zoned(kind)
+    def held(kind: Any, place: Place) -> str:
+        return types.get(kind.id, "VARCHAR") or zoned(kind, place)
 
     return [
-        _Column(name, kind, f"CAST(CAST(#{place} AS {_type(kind, zoned)}) AS {_type(kind, held)})")
-        for place, (name, kind) in enumerate(zip(result.columns, result.types, strict=True), 1)
+        _Column(name, kind, f"CAST(CAST(#{at + 1} AS {_type(kind, (at,), zoned)}) AS {_type(kind, (at,), held)})")
+        for at, (name, kind) in enumerate(zip(result.columns, result.types, strict=True))
     ]
 
 
-def _type(kind: Any, of_scalar: Callable[[Any], str]) -> str:
+def _type(kind: Any, place: Place, of_scalar: Callable[[Any, Place], str]) -> str:
     """Return the type with each scalar in it replaced."""
-    if kind.id not in _NESTED:
-        return of_scalar(kind)
+    if kind.id not in NESTED:
+        return of_scalar(kind, place)
+    inner = [(name, _type(one, its, of_scalar)) for name, one, its in inner_types(kind, place)]
     if kind.id in ("list", "array"):
-        return f"{_type(kind.children[0][1], of_scalar)}[]"
-    inner = [(name, _type(one, of_scalar)) for name, one in kind.children]
+        return f"{inner[0][1]}[]"
     if kind.id == "map":
         return f"MAP({inner[0][1]}, {inner[1][1]})"
     return f"STRUCT({', '.join(f'{quoted(name or str(at))} {one}' for at, (name, one) in enumerate(inner, 1))})"

@@ -1,41 +1,44 @@
 """Converts the values of a report's parameters to those that its columns have."""
 
-from collections.abc import Hashable, Mapping, Sequence, Set
+from collections.abc import Callable, Hashable, Mapping, Sequence, Set
 from contextlib import suppress
 from datetime import UTC, datetime, time
 from decimal import Decimal
 from enum import Enum
-from typing import Any
+from typing import Any, Final
 
 from bson import Decimal128, ObjectId
 
 from zkv.client.models.text_forms import is_stored_as_text
-from zkv.client.reports.casts import FRACTION, Precision, precision_of
+from zkv.client.reports.casts import FRACTION, is_power_of_ten, precision_of
+from zkv.client.reports.comparisons import is_huge
 from zkv.client.reports.decimals import Digits
 from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
 from zkv.client.reports.plans import Values
-from zkv.client.reports.zones import UTC_NAME
+from zkv.client.reports.zones import NAIVE_MARK, UTC_MARK, UTC_NAME
 from zkv.errors import InvalidRequest
+
+_INTEGER_BITS: Final = 31  # of the smallest type that DuckDB gives an int
+
+
+class _InUtc(datetime):
+    """A datetime that was given with a zone. It has none, like the columns."""
 
 
 class Parameters:
     """The converted `values`. Raises InvalidRequest.
 
-    - `digits` covers the decimals, and the texts that DuckDB would round to the type of a column beside them.
-    - `precisions` has the place of each value on which the exactness of a query can depend, with its class and form.
-    - `are_naive` has, for each datetime, whether it lacks a zone.
+    `scales` has the places of the decimals, and of the texts that DuckDB would round to the type of a column.
     """
 
     def __init__(self, given: Values) -> None:
-        self.digits = Digits()
-        self.precisions: list[tuple[int, type, Precision]] = []
-        self._place = 0
-        self.are_naive: set[bool] = set()
+        self.scales: set[int] = set()
+        self.has_microseconds = self.has_naive_time = False
         self.values: list[Any] | dict[str, Any]
         if isinstance(given, Mapping) and all(isinstance(name, str) for name in given):
-            self.values = {name: self._converted(one) for name, one in given.items()}
+            self.values = {name: self._value(one) for name, one in given.items()}
         elif isinstance(given, Sequence) and not isinstance(given, str | bytes | bytearray):
-            self.values = [self._converted(one) for one in given]
+            self.values = [self._value(one) for one in given]
         else:
             what = f"the values of a report are a list, or a dict with names, not {type(given).__name__}"
             raise InvalidRequest(what, advice="write `[value]` for one ?, or `{'name': value}` for $name")
@@ -48,18 +51,29 @@ class Parameters:
     @property
     def form(self) -> Hashable:
         """All of the values that decides whether a query is exact."""
-        return self.names, *self.precisions
+        return _form(self.values) if isinstance(self.values, dict) else tuple(map(_form, self.values))
+
+    @property
+    def with_times(self) -> set[str]:
+        """The names or numbers of the values that have a datetime."""
+        named = self.values.items() if isinstance(self.values, dict) else enumerate(self.values, 1)
+        return {str(name).lower() for name, one in named if _with_times(one, lambda _: None) != one}
+
+    def _value(self, value: Any) -> Any:
+        self._digits = Digits()  # DuckDB gives the items of a list one type
+        return self._converted(value)
 
     def _converted(self, value: Any) -> Any:
-        self._place += 1
         if isinstance(value, Enum):
             return self._converted(value.value)
         if isinstance(value, Decimal | Decimal128):
             return self._decimal(value if isinstance(value, Decimal) else value.to_decimal())
         if isinstance(value, datetime):
-            self.are_naive.add(value.utcoffset() is None)
-            self.precisions.append((self._place, datetime, Precision(has_zone=value.utcoffset() is not None)))
-            return value if value.utcoffset() is None else value.astimezone(UTC).replace(tzinfo=None)
+            self.has_microseconds |= value.microsecond % 1_000 > 0
+            if value.utcoffset() is None:
+                self.has_naive_time = True
+                return value
+            return _InUtc.combine(utc := value.astimezone(UTC), utc.time())
         if isinstance(value, Mapping):
             return {self._converted(key): self._converted(one) for key, one in value.items()}
         if isinstance(value, list | tuple):
@@ -69,10 +83,8 @@ class Parameters:
             with suppress(TypeError):  # a set is stored sorted; items that Python cannot compare stay as they are
                 items.sort()
             return items
-        if isinstance(value, str) and (any(precision := precision_of(value)) or value == UTC_NAME):
-            self.precisions.append((self._place, str, precision))
-        if isinstance(value, str) and FRACTION.fullmatch(value) and self.digits.add(Decimal(value)) is None:
-            self.digits.scale = DECIMAL_DIGITS_MAX  # so only a report with decimals is refused
+        if isinstance(value, str) and FRACTION.fullmatch(value):
+            self.scales.add(precision_of(value).places)
         is_text = isinstance(value, ObjectId) or (is_stored_as_text(type(value)) and not isinstance(value, time))
         return str(value) if is_text else value
 
@@ -83,17 +95,43 @@ class Parameters:
         return list(map(self._converted, items))
 
     def _decimal(self, value: Decimal) -> Decimal:
-        if (text := self.digits.add(value)) is None:
+        if (text := self._digits.add(value)) is None:
             what = f"a decimal among the values is not finite, or they need more than {DECIMAL_DIGITS_MAX} digits"
             raise InvalidRequest(what, advice="round it with `quantize`")
-        self.precisions.append((self._place, Decimal, Precision(len(text.partition(".")[2]))))
+        self.scales.add(len(text.partition(".")[2]))
         return Decimal(text)
 
 
-def with_cut_times(value: Any) -> Any:
-    """Return converted values with each datetime cut to milliseconds."""
-    if isinstance(value, dict):
-        return {with_cut_times(key): with_cut_times(one) for key, one in value.items()}
+def _form(value: Any) -> Any:
+    """Return what decides about the type that DuckDB gives a converted value, and what the checks ask of it."""
+    if isinstance(value, str):
+        return precision_of(value), value == UTC_NAME
     if isinstance(value, list):
-        return list(map(with_cut_times, value))
-    return value.replace(microsecond=value.microsecond // 1_000 * 1_000) if isinstance(value, datetime) else value
+        return frozenset(map(_form, value))
+    if isinstance(value, dict):
+        return dict, *((key if isinstance(key, str) else _form(key), _form(one)) for key, one in value.items())
+    if isinstance(value, Decimal):
+        return Decimal, max(value.adjusted(), 0), value.as_tuple().exponent, is_power_of_ten(value)
+    if isinstance(value, float):
+        return float, is_huge(value), is_power_of_ten(value)
+    if isinstance(value, int):
+        return type(value), max(max(value, -1 - value).bit_length(), _INTEGER_BITS), is_power_of_ten(value)
+    return type(value)
+
+
+def with_cut_times(values: Any) -> Any:
+    """Return converted values with each datetime cut to milliseconds."""
+    return _with_times(values, lambda one: one.replace(microsecond=one.microsecond // 1_000 * 1_000))
+
+
+def with_marked_times(values: Any) -> Any:
+    """Return converted values with the mark of its kind in place of each datetime."""
+    return _with_times(values, lambda one: UTC_MARK if isinstance(one, _InUtc) else NAIVE_MARK)
+
+
+def _with_times(value: Any, change: Callable[[datetime], object]) -> Any:
+    if isinstance(value, dict):
+        return {_with_times(key, change): _with_times(one, change) for key, one in value.items()}
+    if isinstance(value, list):
+        return [_with_times(one, change) for one in value]
+    return change(value) if isinstance(value, datetime) else value

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from functools import partial
 
 from zkv.client.reports.catalogues import Check, catalogue_of
+from zkv.client.reports.causes import may_be_too_wide, naming_causes
 from zkv.client.reports.copies import Copy
 from zkv.client.reports.deadlines import Deadline, Ended
 from zkv.client.reports.generated_values import too_large
@@ -15,7 +16,7 @@ from zkv.client.reports.pool import MEMORY_VARIABLE, pool_of_process
 from zkv.client.reports.requests import ReportRequest, Surroundings
 from zkv.client.reports.results import Query
 from zkv.client.reports.threads import keeping_signals
-from zkv.client.reports.typed_queries import digits_of, may_be_too_wide, require_fit
+from zkv.client.reports.typed_queries import digits_of, require_fit
 from zkv.core.client.computation import rely_on_row, running
 from zkv.core.formats import apps, collection_ids, tenants
 from zkv.documents.store.following.batches import Batch, Moment, Scope
@@ -55,7 +56,10 @@ class CheckedReport:
 
     def _run[T](self, around: Surroundings, fetch: Callable[[Query], T]) -> T:
         key = None if around.source or self._plan.needs_own_copy else (around.store, self._scope)
-        with self._pool.holding(key, partial(self._new_copy, around), around.deadline) as copy:
+        with (
+            self._pool.holding(key, partial(self._new_copy, around), around.deadline) as copy,
+            naming_causes(self._plan.needs, copy.tables),
+        ):
             return self._with_current_digits(around, copy, fetch)
 
     def _new_copy(self, around: Surroundings, spare: Instance | None) -> Copy:
@@ -66,8 +70,8 @@ class CheckedReport:
         """The digits of a table only widen. So a failure that a deleted value can have caused leads to a new load."""
         try:
             return self._query(around, copy, fetch)
-        except InvalidRequest, duckdb.DataError, duckdb.BinderException:
-            names = may_be_too_wide(self._plan.needs, copy.tables)
+        except (InvalidRequest, duckdb.DataError, duckdb.BinderException) as error:
+            names = may_be_too_wide(error, self._plan.needs, copy.tables)
             if not names or not copy.is_sound:
                 raise
         with self._pool.working(copy, around.deadline):
@@ -78,7 +82,7 @@ class CheckedReport:
         request, plan = self._request, self._plan
         if plan.needs or plan.lists_tenants:
             self._bind(copy, self._refresh(around, copy))
-        digits = digits_of(plan.needs, copy.tables, request.parameters)
+        digits = digits_of(plan.needs, copy.tables)
         typed = self._catalogue.typed(self._check(around.deadline), plan.needs, digits)
         with self._pool.working(copy, around.deadline):
             copy.show(plan.needs, typed.digits)

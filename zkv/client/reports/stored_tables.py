@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from zkv.client.reports.columns import Column, Misfit, quoted
-from zkv.client.reports.decimals import ColumnDigits, Digits
+from zkv.client.reports.decimals import ColumnDigits, Digits, FieldDigits
 from zkv.client.reports.deleted_rows import SIZE, DeletedRows
 from zkv.client.reports.instances import duckdb
 from zkv.client.reports.tables import TENANT, Need
@@ -25,6 +25,7 @@ from zkv.documents.store.layout.bson_codec import Document, decode
 from zkv.errors import CodecError
 
 Expires = Callable[[Rows], Sequence[int | None] | None]
+_Measure = tuple[str, tuple[str, ...], str]
 _OWN: Final = {
     "key": "UUID",
     "part": "BIGINT",
@@ -39,28 +40,36 @@ _STATEMENT_BYTES: Final = 4 * 1024  # about what DuckDB keeps of a small change
 
 
 class StoredTable:
-    """`need.used` are the loaded columns. `written` estimates the bytes that were added since the owner reset it."""
+    """`need.used` are the loaded columns. `written` estimates the bytes that were added since the owner reset it.
+
+    The digits only widen. `causes` describes, by column, path and measure, the document that has last widened one.
+    """
 
     def __init__(self, connection: "duckdb.DuckDBPyConnection", number: int, need: Need, *, has_tenant: bool) -> None:
         self.need, self._connection, self._name, self._has_tenant = need, connection, f"stored.t{number}", has_tenant
         self.digits = {one.name: Digits() for one in need.used}
+        self.causes: dict[_Measure, str] = {}
         self.parts: dict[int, Part] = {}
         self.rows = self.written = 0
-        self._deleted, self._has_deleted = DeletedRows(), False
+        self._deleted, self.has_deleted = DeletedRows(), False
         self._plain = 0  # the rows that were written since the last compression
         self._columns = {f"c{at}": one for at, one in enumerate(need.used)}
         self._types: dict[str, str] = {}  # of the table in DuckDB, which the first rows create
         self._row = msgspec.defstruct("Row", [*_OWN, *self._columns], gc=False)
         self._statements: dict[str, Any] = {}
         self._view: dict[str, str] | None = None  # the types of its columns
+        self._shown = ColumnDigits()
         self._suspects: set[str] = set()  # the columns that can have misfits
         self._first_expiry: int | None = None
         self._may_have_unknown_expiry = False
 
-    @property
-    def may_be_too_wide(self) -> bool:
-        """Whether a decimal that is gone can be the reason why a report fails."""
-        return self._has_deleted and any(one.is_unusual for one in self.digits.values())
+    def digits_of(self, columns: Iterable[Column]) -> Iterator[FieldDigits]:
+        """Yield the digits of the decimals in these columns, and of their floats that have a NaN."""
+        for column in columns:
+            for path, kind in column.type.numbers:
+                own = self.digits[column.name].at(path)
+                if kind == "decimal" or own.has_nan:
+                    yield FieldDigits(self.need.table.name, column.name, path, own.whole, own.scale, own.has_nan)
 
     def forget(self, parts: Sequence[Part]) -> None:
         """Delete the rows of these parts."""
@@ -113,18 +122,20 @@ class StoredTable:
         """Let the view have all columns in their order, and these digits."""
         self._adapt()
         self._compress()
+        if self._view is not None and digits == self._shown:
+            return
         name, view, values = self.need.table.name, dict(self._view or self._types), {}
-        read = {one[1] for one in digits if one[0] == name}
         for place, column in self._columns.items():
-            if column.name in read:
+            if digits.within(name, column.name):
                 view[place] = column.type.sql(digits.of(name, column.name))
             values[column.name] = place if self._types[place] == view[place] else f"CAST({place} AS {view[place]})"
         if view == self._view:
+            self._shown = digits
             return
         parts = [f"{values.get(one.name) or _absent(one)} AS {quoted(one.name)}" for one in self.need.columns]
         selected = ", ".join([TENANT, *parts] if self._has_tenant else parts)
         self._connection.execute(f"CREATE OR REPLACE VIEW {self._visible} AS SELECT {selected} FROM {self._name}")
-        self._view = view
+        self._view, self._shown = view, digits
 
     def drop(self) -> None:
         """Delete the table and its view."""
@@ -138,7 +149,10 @@ class StoredTable:
         part = self.parts[rows.part.number] = rows.part
         documents = self.need.table.shown(part.collection, rows.documents, self.need.used)
         misfits: dict[int, dict[str, str]] = {}
+        before = [_measures(one, self.digits[one.name]) for one in self.need.used]
         values = [self._values(place, rows, documents, misfits) for place in self._columns]
+        for column, measures in zip(self.need.used, before, strict=True):
+            self._find_causes(column, measures, rows, documents)
         texts = [json.dumps(misfits[at]) if at in misfits else None for at in range(len(documents))]
         if dates := [one for one in (*(expires or ()), self._first_expiry) if one is not None]:
             self._first_expiry = min(dates)
@@ -159,13 +173,23 @@ class StoredTable:
                 pass
         values = [_value(column, one, digits) for one in documents]
         for at in [at for at, one in enumerate(values) if isinstance(one, Misfit)]:
-            document = (
-                f"the document {shown(decode(rows.documents[at]).get('_id'))} of {rows.part.collection.namespace}"
-            )
-            what = f"{document} does not fit the column `{column.name}`, because it has {values[at]}"
+            what = f"{_described(rows, at)} does not fit the column `{column.name}`, because it has {values[at]}"
             misfits.setdefault(at, {})[place], values[at] = what, None
             self._suspects.add(column.name)
         return values
+
+    def _find_causes(self, column: Column, before: dict[_Measure, int], rows: Rows, documents: Sequence[Any]) -> None:
+        """Convert the documents again, up to the first that has each measure which has grown."""
+        grown = {key: size for key, size in _measures(column, self.digits[column.name]).items() if size > before[key]}
+        digits = Digits()
+        for at, document in enumerate(documents):
+            if not grown:
+                return
+            _value(column, document, digits)
+            reached = _measures(column, digits)
+            for key in [key for key, size in grown.items() if reached[key] >= size]:
+                self.causes[key] = _described(rows, at)
+                del grown[key]
 
     def _adapt(self) -> None:
         """Create the table, or widen its decimals to the digits of the converted values."""
@@ -189,7 +213,7 @@ class StoredTable:
             return
         [(deleted,)] = self._execute(f"DELETE FROM {self._name} WHERE {condition}", value)
         self.rows -= deleted
-        self._has_deleted |= deleted > 0
+        self.has_deleted |= deleted > 0
         self.written += _STATEMENT_BYTES
         if freed := self._deleted.delete(deleted, self._name, self._execute):
             self.written, self._plain = self.written + freed, self.rows
@@ -213,6 +237,19 @@ def _value(column: Column, document: Document | Misfit | None, digits: Digits) -
         return None if stored is None else column.type.convert(stored, digits)
     except Misfit as misfit:
         return misfit
+
+
+def _measures(column: Column, digits: Digits) -> dict[_Measure, int]:
+    return {
+        (column.name, path, measure): getattr(digits.at(path), measure)
+        for path, _ in column.type.numbers
+        for measure in ("whole", "scale", "has_nan")
+    }
+
+
+def _described(rows: Rows, at: int) -> str:
+    id, part = decode(rows.documents[at]).get("_id"), rows.part
+    return f"the document {shown(id)} of {part.name}" + (f" of the tenant {part.tenant}" if part.tenant else "")
 
 
 def _hashed(part: Part, keys: Iterable[bytes]) -> list[str]:

@@ -37,11 +37,6 @@ class Table(NamedTuple):
     secrets: tuple[tuple[str, tuple[Any, ...]], ...] = ()
 
     @property
-    def is_naive(self) -> bool:
-        """Whether its datetimes have no zone."""
-        return self.model is not None and self.model.mapping.times == "naive"
-
-    @property
     def cuts_times(self) -> bool:
         """Whether its writes and filters cut a datetime to milliseconds."""
         return self.model is not None and self.model.mapping.times != "exact"

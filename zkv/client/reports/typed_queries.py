@@ -1,18 +1,22 @@
 """Chooses the types with which a query sees its decimals, and refuses a query that would change or misread a value."""
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from zkv.client.reports.casts import require_exact
-from zkv.client.reports.decimals import ColumnDigits, Digits, widest
-from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
-from zkv.client.reports.parameters import Parameters, with_cut_times
-from zkv.client.reports.plans import Binder, bound
+from zkv.client.reports.casts import Casts
+from zkv.client.reports.comparisons import require_comparable
+from zkv.client.reports.decimals import ColumnDigits
+from zkv.client.reports.expressions import Expressions
+from zkv.client.reports.medians import require_no_rounded_medians, rounded_medians, with_float_medians
+from zkv.client.reports.parameters import Parameters, with_cut_times, with_marked_times
+from zkv.client.reports.plans import Binder, Node, bound
 from zkv.client.reports.results import Query
 from zkv.client.reports.stored_tables import StoredTable
-from zkv.client.reports.tables import Need, Table
-from zkv.client.reports.zones import has_local_times, require_local_arguments
+from zkv.client.reports.syntax_trees import Syntax
+from zkv.client.reports.tables import Need
+from zkv.client.reports.zones import Clocks, Place, has_other_clocks, with_visible_times
 from zkv.errors import InvalidRequest
 
 if TYPE_CHECKING:
@@ -23,67 +27,82 @@ type Planner = Callable[[ColumnDigits], AbstractContextManager[Binder]]
 
 
 class TypedQuery(NamedTuple):
-    """A query that is exact on tables with these `digits`. See `Query` for `are_naive`."""
+    """A query that is exact on tables with these `digits`. See `Query` for `naive_places`."""
 
     statement: Any
     digits: ColumnDigits
-    are_naive: frozenset[bool]
+    naive_places: frozenset[Place]
     cuts_times: bool
 
     def on(self, connection: "DuckDBPyConnection", parameters: Parameters) -> Query:
         """Return what runs on a copy. If a table cuts datetimes to milliseconds, the values are cut as in a filter."""
         values = with_cut_times(parameters.values) if self.cuts_times else parameters.values
-        return Query(connection, self.statement, values, self.are_naive)
+        return Query(connection, self.statement, values, self.naive_places)
+
+
+class _Bound(NamedTuple):
+    statement: Any
+    digits: ColumnDigits
+    parsed: list[Node]
+    plan: Expressions
+    casts: Casts
 
 
 def require_fit(needs: Sequence[Need], parameters: Parameters) -> None:
     """Raise InvalidRequest if a value cannot fit the columns, whatever data they have."""
-    if not parameters.are_naive:
-        return
-    timed = _timed(needs)
-    are_naive = {one.is_naive for one in timed}
-    if are_naive and not parameters.are_naive <= are_naive:
-        what = f"a datetime among the values has {'a' if True in are_naive else 'no'} time zone"
-        raise InvalidRequest(f"{what}, unlike those of the tables", advice="give it as the model has it")
-    if len({one.cuts_times for one in timed}) > 1 and with_cut_times(parameters.values) != parameters.values:
+    if parameters.has_microseconds and len(_cut_times(needs)) > 1:
         what = "a datetime among the values has microseconds, which only some of the collections cut off"
         raise InvalidRequest(what, advice="remove them with `.replace(microsecond=0)`")
 
 
-def digits_of(needs: Sequence[Need], tables: Mapping[str, StoredTable], parameters: Parameters) -> ColumnDigits:
-    """Return the digits of the decimals that a report reads. Raises InvalidRequest."""
-    used = [(need.table.name, one.name) for need in needs for one in need.used if one.type.has_decimals]
-    own = [tables[table].digits[column] for table, column in used]
-    digits = widest([*own, parameters.digits] if own else [])
-    if digits.fits:
-        return ColumnDigits((table, column, digits.whole, digits.scale) for table, column in used)
-    what = f"the decimals of the report need {digits.whole} digits before the point and {digits.scale} after it"
-    advice = "round the values with `quantize`, or read the columns in separate reports"
-    raise InvalidRequest(f"{what}, and DuckDB has {DECIMAL_DIGITS_MAX} in all", advice=advice)
+def digits_of(needs: Sequence[Need], tables: Mapping[str, StoredTable]) -> ColumnDigits:
+    """Return the digits of the columns that a report reads."""
+    return ColumnDigits([one for need in needs for one in tables[need.table.name].digits_of(need.used)])
 
 
 def typed_query(
     planner: Planner, query: str, needs: Sequence[Need], parameters: Parameters, digits: ColumnDigits
 ) -> TypedQuery:
     """Check a query. The result holds for all values with the same `form`. Raises InvalidRequest."""
-    with planner(digits) as connection:
-        _, operators = bound(connection, query, parameters.values)
-        [statement] = connection.extract_statements(query)
-    require_exact(operators, widest(Digits(*one[2:]) for one in digits))
-    timed = _timed(needs)
-    are_naive = frozenset(one.is_naive for one in timed)
-    if False in are_naive | parameters.are_naive:
-        require_local_arguments(operators)
-    if has_local_times(operators):
-        are_naive |= {True, *parameters.are_naive}
-    return TypedQuery(statement, digits, are_naive, any(one.cuts_times for one in timed))
+    values = with_marked_times(parameters.values)
+    bind = partial(_bind, planner, query, values)
+    statement, digits, parsed, plan, casts = _without_rounding(bind, digits, parameters.scales)
+    casts.require_kept_zones()
+    casts.require_exact_halves()
+    require_comparable(plan, casts, digits, is_summary=any(one.get("show_type") == "SUMMARY" for one in parsed))
+    if parameters.has_naive_time or has_other_clocks(parsed, needs):
+        with suppress(InvalidRequest), planner(digits) as binder:  # some arguments must be constants
+            visible = with_visible_times(Syntax(binder), statement.query, parameters.with_times)
+            plan = Expressions(bound(binder, visible, values)[1])
+    clocks = Clocks(plan, needs)
+    clocks.require_fit()
+    return TypedQuery(statement, digits, clocks.naive_places(), True in _cut_times(needs))
 
 
-def may_be_too_wide(needs: Sequence[Need], tables: Mapping[str, StoredTable]) -> list[str]:
-    """List the tables in which a decimal that is gone can be the reason why a report has failed."""
-    names = [one.table.name for one in needs]
-    return [name for name in names if name in tables and tables[name].may_be_too_wide]
+def _without_rounding(bind: Callable[[ColumnDigits], _Bound], digits: ColumnDigits, scales: set[int]) -> _Bound:
+    """Each column has its own scale. If DuckDB would round one to fit another, the shorter ones get more places."""
+    own = bind(digits)
+    if (refusal := own.casts.rounding()) is None:
+        return own
+    wider = dict.fromkeys(map(digits.with_scale, sorted(scales | {one.scale for one in digits})))
+    for other in [one for one in wider if one != digits]:
+        with suppress(InvalidRequest):  # a product needs too many places
+            if (found := bind(other)).casts.rounding() is None:
+                return found
+    raise refusal
 
 
-def _timed(needs: Sequence[Need]) -> list[Table]:
-    return [need.table for need in needs if any(one.type.has_times for one in need.used)]
+def _bind(planner: Planner, query: str, values: Any, digits: ColumnDigits) -> _Bound:
+    with planner(digits) as binder:
+        parsed, operators = bound(binder, query, values)
+        if rounded_medians(operators):
+            query = with_float_medians(binder, query, values)
+            parsed, operators = bound(binder, query, values)
+            require_no_rounded_medians(operators)
+        [statement] = binder.extract_statements(query)
+    plan = Expressions(operators)
+    return _Bound(statement, digits, parsed, plan, Casts(parsed, plan))
+
+
+def _cut_times(needs: Sequence[Need]) -> set[bool]:
+    return {need.table.cuts_times for need in needs if any(one.type.times for one in need.used)}

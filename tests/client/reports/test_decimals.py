@@ -1,0 +1,197 @@
+"""Each field has its own scale, and a report gives exact decimals or says which document prevents that."""
+
+import operator
+import random
+import re
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from datetime import timedelta
+from decimal import ROUND_HALF_UP, Decimal, localcontext
+from itertools import compress
+from typing import Any
+
+import pytest
+
+import zkv
+from tests.client.reports.invoices import MADE, invoices_of, only, rows
+
+pytestmark = pytest.mark.cluster
+THIRD = Decimal(10) / 3
+
+
+@dataclass
+class Item:
+    price: Decimal
+    rate: Decimal
+
+
+@dataclass
+class Line:
+    id: int
+    price: Decimal
+    rate: Decimal = Decimal("0.19")
+    fee: Decimal = Decimal("0.125")
+    items: list[Item] = field(default_factory=list)
+
+
+def lines_of(app: zkv.App) -> "zkv.TypedCollection[Line]":
+    lines = app.collection("lines", Line, per_tenant=True)
+    for id, (tenant, price) in enumerate({"a": Decimal("19.99"), "b": THIRD}.items()):
+        with app.tenant(tenant):
+            lines.insert_one(Line(id, price, items=[Item(price, Decimal("0.19"))]))
+    return lines
+
+
+def test_long_decimal_affects_only_what_uses_it(app: zkv.App) -> None:
+    lines_of(app)
+    for source in ("lines", "(SELECT item.* FROM lines, unnest(items) AS items(item))"):
+        report = app.sql(f"SELECT round(sum(price * rate), 2), sum(rate * rate) FROM {source}", all_tenants=True)
+        assert list(map(str, *rows(report))) == ["4.43", "0.0722"]
+
+
+def test_columns_get_more_places_where_duckdb_would_round_one(app: zkv.App) -> None:
+    lines_of(app)
+    query = "SELECT sum(rate), sum(price * rate) > 0 FROM lines UNION ALL SELECT sum(fee), true FROM lines ORDER BY 1"
+    assert rows(app.sql(query, all_tenants=True)) == [(Decimal("0.25"), True), (Decimal("0.38"), True)]
+    assert only(app.sql("SELECT min(coalesce(price, rate)) FROM lines", all_tenants=True)) == THIRD
+
+
+@pytest.mark.parametrize(
+    "value", ["price * price", "price * 123456789012", "price + 123456789012", "price % (id + 1)", "price > 1e0"]
+)
+def test_result_with_too_many_digits_names_a_document_until_it_is_corrected(app: zkv.App, value: str) -> None:
+    lines, report = lines_of(app), app.sql(f"SELECT {value} FROM lines", all_tenants=True)
+    with pytest.raises(zkv.InvalidRequest, match="`price` has 27 places in the document 1 of lines of the tenant b"):
+        rows(report)
+    with app.tenant("b"):
+        lines.update_one({"id": 1}, {"$set": {"price": Decimal("3.33")}})
+    assert len(rows(report)) == 2
+
+
+def test_check_is_repeated_for_a_value_with_more_digits(app: zkv.App) -> None:
+    lines_of(app)
+    query = "SELECT min(price % ?) FROM lines"
+    for small, large in ((5, 10**12), (Decimal(5), Decimal(10**12))):
+        assert only(app.sql(query, [small], all_tenants=True)) == THIRD
+        with pytest.raises(zkv.InvalidRequest, match="would round"):
+            rows(app.sql(query, [large], all_tenants=True))
+
+
+def test_query_may_round_by_a_cast(app: zkv.App) -> None:
+    invoices_of(app, a=["100.25"])
+    with app.tenant("a"):
+        report = app.sql("SELECT ?, sum(total)::DECIMAL(38, 1), CAST(max(total) AS NUMERIC(20)) FROM invoices", ["é"])
+        assert rows(report) == [("é", Decimal("100.3"), 100)]
+
+
+def test_median_of_decimals_is_a_float(app: zkv.App) -> None:
+    invoices_of(app, a=["1.00", "1.25"])
+    query = """
+        SELECT median(total), median(made) + ? AS made, quantile_cont(total, [0.5]) AS many, mad(total) AS spread,
+            percentile_cont(0.25) WITHIN GROUP (ORDER BY total) AS low, max(running) AS running
+        FROM (SELECT *, median(total) OVER () AS running FROM invoices) WHERE state = ? ORDER BY median(total)
+    """
+    with app.tenant("a"):
+        [found] = app.sql(query, [timedelta(0), "open"])
+    wanted = {"median(total)": 1.125, "made": MADE, "many": [1.125], "spread": 0.125, "low": 1.0625, "running": 1.125}
+    assert repr(found) == repr(wanted)
+
+
+def test_rounding_of_a_quotient_by_a_power_of_ten_is_refused(app: zkv.App) -> None:
+    invoices_of(app, a=["100.50"])
+
+    def fee(formula: str, *values: object) -> Any:
+        return only(app.sql(f"SELECT {formula} FROM (SELECT *, total / 100 AS share FROM invoices)", values))
+
+    with app.tenant("a"):
+        assert fee("round(total * 0.01, 2)") == Decimal("1.01")
+        assert fee("(total / 100)::DECIMAL(9, 4)") == Decimal("1.005")
+        assert (fee("round(total / ?, 2)", 3), fee("round(id / 100, 2)"), fee("share")) == (33.5, 0, 1.005)
+        for refused in [
+            ("round(total / ?, 2)", 100),
+            ("round(total / 100.0 * 1, 2)",),
+            ("round(sum(total) / 1e2, 2)",),
+            ("round(sum(share), 2)",),
+            ("(total / 100)::DECIMAL(9, 2)",),
+        ]:
+            with pytest.raises(zkv.InvalidRequest, match=r"\* 0\.01"):
+                fee(*refused)
+
+
+Row = dict[str, Decimal]
+Drawn = tuple[str, Callable[[Row], Decimal]]
+_SCALES = {"a": 0, "b": 2, "c": 3, "d": 9, "e": 17, "f": 27}
+_FORMS: dict[str, Callable[[Decimal, Decimal], Decimal]] = {
+    "({} + {})": operator.add,
+    "({} - {})": operator.sub,
+    "({} * {})": operator.mul,
+    "({0} % (abs({1}) + 1))": lambda x, y: x % (abs(y) + 1),
+    "coalesce({}, {})": lambda x, _: x,
+    "coalesce(nullif({0}, {0}), {1})": lambda _, y: y,
+    "greatest({}, {})": max,
+    "[{}, {}][2]": lambda _, y: y,
+    "(CASE WHEN {0} < {1} THEN {0} ELSE {1} END)": min,
+    "({0} IN ({1}, 0))::INT": lambda x, y: Decimal(x in (y, 0)),
+    "(round({}, 2) + {})": lambda x, y: x.quantize(Decimal("0.01"), ROUND_HALF_UP) + y,
+}
+
+
+@dataclass
+class Numbers:
+    id: int
+    a: Decimal
+    b: Decimal
+    c: Decimal
+    d: Decimal
+    e: Decimal
+    f: Decimal
+
+
+def _number(rng: random.Random, scale: int) -> Decimal:
+    bound = 10 ** (scale + rng.choice([0, 1, 4]))
+    return Decimal(f"{rng.randrange(-bound, bound)}E-{scale}")
+
+
+def _expression(rng: random.Random, depth: int, values: dict[str, Decimal]) -> Drawn:
+    if depth:
+        form = rng.choice(list(_FORMS))
+        (left, x), (right, y) = (_expression(rng, rng.randrange(depth), values) for _ in range(2))
+        return form.format(left, right), lambda row: _FORMS[form](x(row), y(row))
+    if rng.random() < 0.7:
+        name = rng.choice([*_SCALES, "id"])
+        return name, lambda row: Decimal(row[name])
+    number = _number(rng, rng.choice(list(_SCALES.values())))
+    if rng.random() < 0.5:
+        return f"({number:f})", lambda _: number
+    values[name := f"v{len(values)}"] = number
+    return f"${name}", lambda _: number
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(2))
+def test_drawn_expressions_equal_those_of_python_or_are_refused(app: zkv.App, seed: int) -> None:
+    rng, answered, count, source = random.Random(seed), 0, 150, "FROM numbers"
+    stored = [{name: _number(rng, scale) for name, scale in _SCALES.items()} | {"id": id} for id in range(5)]
+    app.collection("numbers", Numbers).insert_many([Numbers(**one) for one in stored])
+    for _ in range(count):
+        values: dict[str, Decimal] = {}
+        (left, x), (right, y) = (_expression(rng, rng.randrange(3), values) for _ in range(2))
+        with localcontext(prec=200):
+            xs, ys = list(map(x, stored)), list(map(y, stored))
+            query, wanted = rng.choice([
+                (f"SELECT {left} AS x {source} UNION ALL SELECT {right} {source}", xs + ys),
+                (f"SELECT sum({left}) AS x {source} UNION ALL SELECT max({right}) {source}", [sum(xs), max(ys)]),
+                (f"SELECT lag({left}, 9, {right}) OVER () AS x {source}", ys),
+                (f"SELECT sum({left}) - sum({right}) AS x {source}", [sum(xs) - sum(ys)]),
+                (f"SELECT {left} AS x {source} WHERE x <= {right}", list(compress(xs, map(operator.le, xs, ys)))),
+            ])  # fmt: skip
+        try:
+            found = sorted(one["x"] for one in app.sql(query, values))
+        except zkv.InvalidRequest as error:
+            found = str(error)
+        if isinstance(found, str):
+            assert re.search("would round a decimal|more than 38 digits|Needed scale", found), query
+        else:
+            assert found == sorted(wanted), (query, values)
+            answered += 1
+    assert answered > count / 2

@@ -14,7 +14,7 @@ from zkv.client.reports.deadlines import POLL_S, Deadline, Ended
 from zkv.client.reports.limits import OPEN_REPORTS_MAX
 from zkv.client.reports.requests import ReportRequest, Surroundings
 from zkv.client.reports.results import Query, Rows, arrow_table, library
-from zkv.client.reports.threads import thread_for
+from zkv.client.reports.threads import started
 from zkv.client.shared_methods import twin_of
 from zkv.core.client.steps import Steps
 
@@ -67,8 +67,7 @@ class AsyncReport[T]:
 
 
 async def _in_thread[R](work: Callable[[], R], deadline: Deadline) -> R:
-    thread, outcome = thread_for(work)
-    thread.start()
+    outcome = started(work)
     try:
         return await asyncio.wrap_future(outcome)
     except asyncio.CancelledError:

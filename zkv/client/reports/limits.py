@@ -7,8 +7,8 @@ from zkv.limit_kinds import Evicting, Single
 # What does not fit spills to a temporary folder. A step that cannot spill, such as `list`, raises TooLarge.
 MEMORY_BYTES_MAX: Evicting = 1024 * 1024 * 1024
 MEMORY_BYTES_MIN = 256 * 1024 * 1024  # with less, DuckDB cannot sort or group
-# A copy counts at least this much. So 128 small copies fit by default, and one more for each further 8 MiB.
-COPY_BYTES_MIN: Single = 4 * 1024 * 1024
+# A copy counts at least this much. So 102 small copies fit by default, and one more for each further 10 MiB.
+COPY_BYTES_MIN: Single = 5 * 1024 * 1024
 OPEN_REPORTS_MAX: Single = 16  # At most this many reports load or run at once, each on another copy. Further ones wait.
 QUERIES_MAX: Single = 4  # At most this many reports compute or are checked at once. Further ones wait.
 # A query of a large copy uses at most this many threads. All other copies then compute in the threads of their callers.

@@ -3,21 +3,46 @@
 import signal
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextvars import copy_context
-from threading import Thread, current_thread, main_thread
+from contextlib import suppress
+from contextvars import Context, copy_context
+from functools import partial
+from queue import Empty, SimpleQueue
+from threading import Event, Thread, current_thread, main_thread
 from typing import Final
 
+from zkv.client import guards
 from zkv.client.reports.deadlines import POLL_S, Deadline
 
 _SIGNALS: Final = tuple(signal.Signals)
 _SIGNALLED: Final = "Query interrupted"
+_IDLE_S: Final = 1  # a thread waits so long for further work, because a new one slows a small report by a fifth
+
+type _Inbox = SimpleQueue[Callable[[], None]]
+_idle: Final = guards.PerProcess(list[_Inbox])
 
 
-def thread_for[R](work: Callable[[], R]) -> tuple[Thread, Future[R]]:
-    """Return a thread to start, and its outcome. As a daemon, it does not keep the process alive."""
+def started[R](work: Callable[[], R]) -> Future[R]:
+    """Begin work in a thread that has no other. As a daemon, that thread does not keep the process alive."""
     outcome: Future[R] = Future()
     outcome.set_running_or_notify_cancel()
-    return Thread(target=copy_context().run, args=(_complete, outcome, work), name="zkv-report", daemon=True), outcome
+    try:
+        inbox = _idle().pop()
+    except IndexError:
+        inbox = SimpleQueue()
+        Thread(target=_serve, args=(inbox, _idle()), name="zkv-report", daemon=True, context=Context()).start()
+    inbox.put(partial(copy_context().run, _complete, outcome, work))
+    return outcome
+
+
+def _serve(inbox: _Inbox, idle: list[_Inbox]) -> None:
+    while True:
+        try:
+            inbox.get(timeout=_IDLE_S)()
+        except Empty:
+            with suppress(ValueError):  # a caller has just taken this thread
+                return idle.remove(inbox)
+        else:
+            idle.append(inbox)
 
 
 def _complete[R](outcome: Future[R], work: Callable[[], R]) -> None:
@@ -48,13 +73,13 @@ def _has_own_handlers() -> bool:
 
 
 def _in_thread[R](work: Callable[[], R], deadline: Deadline) -> R:
-    thread, outcome = thread_for(work)
+    done = Event()
     try:
-        thread.start()
-        while thread.is_alive():
-            thread.join(POLL_S)  # a signal that another thread has received does not end the wait
+        (outcome := started(work)).add_done_callback(lambda _: done.set())
+        while not done.wait(POLL_S):  # a signal that another thread has received does not end the wait
+            pass
     except BaseException:
         while deadline.cancel():
-            thread.join(POLL_S)
+            done.wait(POLL_S)
         raise
     return outcome.result()

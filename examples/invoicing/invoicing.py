@@ -189,13 +189,13 @@ async def open_cents_by_customer() -> dict[str, int]:
 @for_users.get("/dashboard")
 async def show_dashboard(top: Annotated[int, Query(ge=1, le=100)] = 10) -> list[Standing]:
     """Show the tenant's largest customers. What the caller sends is a value of the query, and never its text."""
-    query = """
+    query = t"""
         SELECT customer, count(*) AS invoices, sum(cents) AS billed_cents,
             coalesce(sum(cents) FILTER (NOT is_paid), 0) AS open_cents,
             sum(cents) / sum(sum(cents)) OVER () AS share
-        FROM invoices GROUP BY customer ORDER BY billed_cents DESC, customer LIMIT ?
+        FROM invoices GROUP BY customer ORDER BY billed_cents DESC, customer LIMIT {top}
     """
-    return await app.sql(query, [top], into=Standing).to_list()
+    return await app.sql(query, into=Standing).to_list()
 
 
 api.include_router(for_users)

@@ -16,6 +16,8 @@ _RUN_FIXTURES: Final = ("_pytest.fixtures", "pytest_asyncio.plugin")
 
 def owning_generator(frame: FrameType) -> FrameType | None:
     """Return the generator to which a block belongs that this frame enters or leaves, or None if it is no generator."""
+    if not frame.f_code.co_flags & _GENERATOR and frame.f_code.co_name not in _FOR_CALLER:
+        return None  # the usual case, for speed
     owner = _owner(frame)
     return owner if owner is not None and owner.f_code.co_flags & _GENERATOR else None
 

@@ -4,7 +4,6 @@ import asyncio
 import inspect
 import sys
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import nullcontext
 from types import TracebackType
 from typing import Self
 
@@ -13,7 +12,7 @@ from zkv.client.runners import AsyncAsk, run_async
 from zkv.client.shared_methods import twin_of
 from zkv.client.transactions import same_cluster
 from zkv.client.transactions.blocking import Transaction, attempts_of
-from zkv.client.transactions.open_blocks import TransactionBlock
+from zkv.client.transactions.open_blocks import OPEN_BLOCKS
 from zkv.client.transactions.plain_writes import BlockRun, FunctionRun, refuse_nested
 from zkv.core.client.durations import Duration
 from zkv.core.client.operations import Bytes
@@ -32,6 +31,9 @@ from zkv.net import machine
 class AsyncTransaction(TransactionWrites):
     """A Transaction for asyncio. Reads and `commit` are awaited. Writes are only buffered, and are not awaited."""
 
+    _is_attempt = False  # of `transact`, which covers its function itself
+    _block: BlockRun | None = None
+
     def __init__(self, ask: AsyncAsk, *, timeout_s: Duration | None = None) -> None:
         refuse_nested(self, ask)
         super().__init__()
@@ -39,8 +41,6 @@ class AsyncTransaction(TransactionWrites):
         self._admitted: list[same_cluster.AnyAsk] = [ask]
         self._timeout_s = timeout_s
         self._run = run_async  # for steps that can include documents, which replace it when they join
-        self._blocks: list[TransactionBlock] = []
-        self._is_attempt = False  # of `transact`
 
     async def get(self, key: Bytes, *, table: str = "default", check: bool = True) -> bytes | None:
         return await run_async(self._ask, self._buffer.get(table, key, check=check), self._timeout_s)
@@ -84,18 +84,23 @@ class AsyncTransaction(TransactionWrites):
     async def __aenter__(self) -> Self:
         if self._buffer.is_of_running_task:
             raise commit_in_task_error()
-        block = None
-        if not self._is_attempt:
-            refuse_nested(self, self._admitted[0])
-            block = BlockRun(self, self._admitted[0], sys._getframe(1))
-        self._blocks.append(TransactionBlock(asyncio.current_task(), block))
+        if not self._is_attempt and self._block is None:
+            self._block = BlockRun(self, self._admitted[0], sys._getframe(1))
+        OPEN_BLOCKS[self] = asyncio.current_task(), guards.current_process()
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        with self._blocks.pop() if self._blocks else nullcontext():
+        OPEN_BLOCKS.pop(self, None)
+        if (block := self._block) is not None:
+            self._block = None
+            block.leave()
+        try:
             await self._run(self._ask, self._buffer.leave(error), self._timeout_s)
+        finally:
+            if block is not None:
+                block.end()  # a task that the block has started often first runs during the commit
 
 
 async def transact[T](

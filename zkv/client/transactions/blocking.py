@@ -4,7 +4,6 @@ import inspect
 import sys
 import time
 from collections.abc import Callable, Iterable
-from contextlib import nullcontext
 from threading import get_ident
 from types import TracebackType
 from typing import Any, Protocol, Self
@@ -12,7 +11,7 @@ from typing import Any, Protocol, Self
 from zkv.client import guards
 from zkv.client.runners import Ask, run
 from zkv.client.transactions import same_cluster
-from zkv.client.transactions.open_blocks import TransactionBlock
+from zkv.client.transactions.open_blocks import OPEN_BLOCKS
 from zkv.client.transactions.plain_writes import BlockRun, FunctionRun, refuse_nested
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.operations import Bytes
@@ -39,6 +38,9 @@ class Transaction(TransactionWrites):
     inconsistent with each other. Plain reads and writes in the block follow the rules of `Client.transact`.
     """
 
+    _is_attempt = False  # of `transact`, which covers its function itself
+    _block: BlockRun | None = None
+
     def __init__(self, ask: Ask, *, timeout_s: Duration | None = None) -> None:
         refuse_nested(self, ask)
         super().__init__()
@@ -46,8 +48,6 @@ class Transaction(TransactionWrites):
         self._admitted: list[same_cluster.AnyAsk] = [ask]
         self._timeout_s = timeout_s
         self._run: _Run = run  # for steps that can include documents, which replace it when they join
-        self._blocks: list[TransactionBlock] = []
-        self._is_attempt = False  # of `transact`
 
     def get(self, key: Bytes, *, table: str = "default", check: bool = True) -> bytes | None:
         """Return the value with this transaction's own writes applied, or None if there is no row.
@@ -97,18 +97,20 @@ class Transaction(TransactionWrites):
     def __enter__(self) -> Self:
         if self._buffer.is_of_running_task:
             raise commit_in_task_error()
-        block = None
-        if not self._is_attempt:
-            refuse_nested(self, self._admitted[0])
-            block = BlockRun(self, self._admitted[0], sys._getframe(1))
-        self._blocks.append(TransactionBlock(get_ident(), block))
+        if not self._is_attempt and self._block is None:
+            self._block = BlockRun(self, self._admitted[0], sys._getframe(1))
+        OPEN_BLOCKS[self] = get_ident(), guards.current_process()
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        with self._blocks.pop() if self._blocks else nullcontext():
-            self._run(self._ask, self._buffer.leave(error), self._timeout_s)
+        OPEN_BLOCKS.pop(self, None)
+        if (block := self._block) is not None:
+            self._block = None
+            block.leave()
+            block.end()
+        self._run(self._ask, self._buffer.leave(error), self._timeout_s)
 
 
 def transact[T](ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration, hot: HotRows | None = None) -> T:

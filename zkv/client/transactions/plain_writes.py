@@ -27,13 +27,12 @@ keep_handlers_outside()
 class FunctionRun:
     """The block in which the function of `transaction` runs. Its tasks inherit it, but only until it ends."""
 
-    __slots__ = ("_has_ended", "_process", "_token", "ask", "transaction")
+    __slots__ = ("_process", "_token", "ask", "transaction")
 
     def __init__(self, transaction: Any, ask: AnyAsk) -> None:
         self.transaction = transaction
         self.ask = ask
         self._process = guards.current_process()
-        self._has_ended = False
 
     def __enter__(self) -> None:
         outer = RUNS.get()
@@ -50,12 +49,12 @@ class FunctionRun:
 
     def end(self) -> None:
         """Stop covering any code."""
-        self._has_ended, self.transaction = True, None  # a task or a callback can keep the context for long
+        self.transaction = None  # a task or a callback can keep the context for long
 
     @property
     def covers_caller(self) -> bool:
         """Whether it lasts, and the caller is no forked child, in which it would never end."""
-        return not self._has_ended and not self._process.is_forked_child
+        return self.transaction is not None and not self._process.is_forked_child
 
 
 class BlockRun(FunctionRun):
@@ -64,34 +63,38 @@ class BlockRun(FunctionRun):
     A generator shares its context with its consumer. So its block covers only the code that the generator calls.
     """
 
-    __slots__ = ("_generator", "_is_left", "_runs")
+    __slots__ = ("_generator", "_runs")
 
     def __init__(self, transaction: TransactionWrites, ask: AnyAsk, frame: FrameType) -> None:
-        super().__init__(transaction, ask)
+        runs: tuple[FunctionRun, ...] = (self,)
+        if RUNS.get():
+            refuse_nested(transaction, ask)
+            runs = (*running_functions(), self)
+        self.transaction, self.ask, self._process = transaction, ask, guards.current_process()
         self._generator = owning_generator(frame)
-        self._is_left = False
-        self.__enter__()
-        self._runs = RUNS.get()
+        self._runs, self._token = runs, RUNS.set(runs)  # `leave` empties the first
 
     def leave(self) -> None:
         """Stop covering the code of the block. The tasks that it has covered so far stay covered until `end`."""
-        if self._generator is not None or self._has_finished():
-            self.end()
-        self._is_left, self._generator, runs, self._runs = True, None, self._runs, ()
+        if self._generator is not None or self.transaction._buffer.is_finished:
+            self.transaction = self._generator = None
+        runs, self._runs = self._runs, ()
         if RUNS.get() is runs:
-            super().leave()
-        else:  # the blocks of generators end in any order
-            RUNS.set(tuple(run for run in RUNS.get() if run is not self))
+            try:
+                RUNS.reset(self._token)
+            except ValueError:  # it ends in a copy of its context
+                pass
+            else:
+                return
+        RUNS.set(tuple(run for run in RUNS.get() if run is not self))  # the blocks of generators end in any order
 
     @property
     def covers_caller(self) -> bool:
         """Whether it lasts, and the caller belongs to it."""
-        if not super().covers_caller or (not self._is_left and self._has_finished()):
+        transaction = self.transaction  # another thread can end it
+        if not super().covers_caller or (self._runs and transaction._buffer.is_finished):
             return False
         return self._generator is None or self._generator in frames_of_task()
-
-    def _has_finished(self) -> bool:
-        return (transaction := self.transaction) is None or bool(transaction._buffer.is_finished)
 
 
 def running_functions() -> list[FunctionRun]:

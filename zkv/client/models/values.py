@@ -244,11 +244,13 @@ class ShownValues(Values):
                 stored |= super().store_fields(model, [field], place)
             except Refused:
                 value = getattr(model, field.name)
-                if field.default is None or (field.is_constant and field.default() != value):
+                is_default = field.default is not None and not (field.is_constant and field.default() != value)
+                is_ordered = type(value) is int or (
+                    isinstance(value, datetime) and value in (datetime.min, datetime.max)
+                )
+                if not is_default or (field.stored in self._compared and not is_ordered):
                     raise
                 if field.stored in self._compared:
-                    if type(value) is not int and value not in (datetime.min, datetime.max):
-                        raise
                     stored[field.stored] = _store_decimal(Decimal(value), place) if type(value) is int else value
         return stored
 

@@ -50,6 +50,18 @@ def test_bounded_functions_give_the_results_of_duckdb(app: zkv.App) -> None:
         assert app.sql(text).to_list() == [wanted]
 
 
+def test_bounded_functions_take_columns(app: zkv.App) -> None:
+    invoices_of(app, a=["1.5", "2"])
+    days = t"SELECT len(generate_series(min(made), max(made) + INTERVAL 2 DAY, {'1 day'})) FROM invoices"
+    local = t"SELECT len(range(made::TIMESTAMPTZ AT TIME ZONE 'Asia/Tokyo', {'2026-02-03'}, INTERVAL 1 DAY))"
+    texts = t"SELECT lpad(state, {6}, '.') || repeat(total::TEXT, id) || range(id, {4}, 2)::TEXT"
+    with app.tenant("a"):
+        found = [
+            only(app.sql(one)) for one in (days, *(one + t" FROM invoices WHERE id = 1" for one in (local, texts)))
+        ]
+    assert found == [3, 2, "..open2.0[1, 3]"]
+
+
 def test_check_waits_for_no_other_one_and_for_its_turn_only_until_its_deadline(app: zkv.App, pool: Pool) -> None:
     with ExitStack() as others:
         for _ in range(limits.QUERIES_MAX - 1):
@@ -86,6 +98,7 @@ def test_values_at_the_limits_fit_into_the_default_memory(app: zkv.App) -> None:
     assert only(app.sql(t"SELECT count(*) FROM range(2) WHERE range::TEXT IN {ids}")) == 0
 
 
+@pytest.mark.slow
 def test_copy_keeps_few_versions_of_a_long_text(app: zkv.App, pool: Pool) -> None:
     invoices = invoices_of(app, a=[1] * 50)
     with app.tenant("a"):

@@ -36,9 +36,10 @@ def test_interpolations_are_values(app: zkv.App) -> None:
         (t"SELECT 'a' LIKE '%{'a'}%'", (), "between quotes"),
         (t"SELECT '{1}', ?", (), "between quotes"),
         (t"SELECT {1}, ?", [2], "has its values in itself"),
+        (t"FROM range(2) ORDER BY {'range'}", (), "ORDER BY"),
         (b"SELECT 1", (), "t-string or a text"),
     ],
 )
 def test_what_cannot_be_a_value_is_refused(app: zkv.App, query, values, cause: str) -> None:
     with pytest.raises(zkv.InvalidRequest, match=cause):
-        app.sql(query, values)
+        app.sql(query, values).to_list()

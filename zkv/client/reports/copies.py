@@ -92,6 +92,7 @@ class Copy:
                 table.apply(changes, partial(self._expires, table.need.table))
             if batch.moment is not None:
                 table.expire(batch.moment.now_ms)
+                table.narrow()
         self.source.confirm()
         self.is_sound = True
 

@@ -49,6 +49,12 @@ class Digits:
         return f"DECIMAL({min(max(self.whole, _WHOLE_MIN) + self.scale, DECIMAL_DIGITS_MAX)},{self.scale})"
 
 
+def places_of(text: str) -> int:
+    """Return the scale that a text of `Digits.add` needs."""
+    after = text.partition(".")[2]
+    return len(after.rstrip("0") if len(after) > _USUAL_SCALE else after)
+
+
 class FieldDigits(NamedTuple):
     """The digits that a column, or the field of a struct at `path` within it, had at one moment."""
 

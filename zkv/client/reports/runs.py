@@ -67,7 +67,7 @@ class CheckedReport:
         return Copy(spare or Instance(self._pool.work_bytes, files=around.files), around.store, self._scope, source)
 
     def _with_current_digits[T](self, around: Surroundings, copy: Copy, fetch: Callable[[Query], T]) -> T:
-        """The digits of a table only widen. So a failure that a deleted value can have caused leads to a new load."""
+        """A table remembers a NaN or a long number. If a deleted one can have caused a failure, it is loaded again."""
         try:
             return self._query(around, copy, fetch)
         except (InvalidRequest, duckdb.DataError, duckdb.BinderException) as error:

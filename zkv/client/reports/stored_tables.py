@@ -17,6 +17,7 @@ from zkv.client.reports.columns import Column, Misfit, quoted
 from zkv.client.reports.decimals import ColumnDigits, Digits, FieldDigits
 from zkv.client.reports.deleted_rows import SIZE, DeletedRows
 from zkv.client.reports.instances import duckdb
+from zkv.client.reports.row_scales import RowScales
 from zkv.client.reports.tables import TENANT, Need
 from zkv.documents.scalars.types import shown
 from zkv.documents.store.following.batches import Part, Rows
@@ -42,12 +43,13 @@ _STATEMENT_BYTES: Final = 4 * 1024  # about what DuckDB keeps of a small change
 class StoredTable:
     """`need.used` are the loaded columns. `written` estimates the bytes that were added since the owner reset it.
 
-    The digits only widen. `causes` describes, by column, path and measure, the document that has last widened one.
+    Only a scale narrows again. `causes` describes, by column, path and measure, the document that has last widened one.
     """
 
     def __init__(self, connection: "duckdb.DuckDBPyConnection", number: int, need: Need, *, has_tenant: bool) -> None:
         self.need, self._connection, self._name, self._has_tenant = need, connection, f"stored.t{number}", has_tenant
         self.digits = {one.name: Digits() for one in need.used}
+        self._scales = RowScales(need.used, self.digits)
         self.causes: dict[_Measure, str] = {}
         self.parts: dict[int, Part] = {}
         self.rows = self.written = 0
@@ -55,7 +57,7 @@ class StoredTable:
         self._plain = 0  # the rows that were written since the last compression
         self._columns = {f"c{at}": one for at, one in enumerate(need.used)}
         self._types: dict[str, str] = {}  # of the table in DuckDB, which the first rows create
-        self._row = msgspec.defstruct("Row", [*_OWN, *self._columns], gc=False)
+        self._row = msgspec.defstruct("Row", [*_OWN, *self._columns, *self._scales.types], gc=False)
         self._statements: dict[str, Any] = {}
         self._view: dict[str, str] | None = None  # the types of its columns
         self._shown = ColumnDigits()
@@ -100,6 +102,10 @@ class StoredTable:
         if self._first_expiry is not None and self._first_expiry <= now_ms:
             self._delete("expires <= $1", now_ms)
             self._first_expiry = self._execute(f"SELECT min(expires) FROM {self._name}")[0][0]
+
+    def narrow(self) -> None:
+        """Give the decimals the scales of the present rows."""
+        self._scales.narrow(self._name, self._execute)
 
     def require_fit(self, columns: Iterable[Column]) -> None:
         """Raise CodecError if a document has a value that does not fit one of these columns, or may have expired."""
@@ -158,7 +164,7 @@ class StoredTable:
             self._first_expiry = min(dates)
             self._may_have_unknown_expiry |= UNKNOWN_MS in dates
         own = repeat(part.number), repeat(part.tenant if self._has_tenant else None), expires or repeat(None), texts
-        made = map(self._row, _hashed(part, rows.keys), *own, repeat(0), *values)
+        made = map(self._row, _hashed(part, rows.keys), *own, repeat(0), *values, *self._scales.add(values))
         return compress(made, [one is not None for one in documents]) if None in documents else made
 
     def _values(
@@ -192,8 +198,9 @@ class StoredTable:
                 del grown[key]
 
     def _adapt(self) -> None:
-        """Create the table, or widen its decimals to the digits of the converted values."""
+        """Create the table, or give its decimals the digits of the converted values."""
         types = _OWN | {place: one.type.sql(self.digits[one.name]) for place, one in self._columns.items()}
+        types |= self._scales.types
         if types == self._types:
             return
         if not self._types:
@@ -213,6 +220,7 @@ class StoredTable:
             return
         [(deleted,)] = self._execute(f"DELETE FROM {self._name} WHERE {condition}", value)
         self.rows -= deleted
+        self._scales.delete(deleted)
         self.has_deleted |= deleted > 0
         self.written += _STATEMENT_BYTES
         if freed := self._deleted.delete(deleted, self._name, self._execute):

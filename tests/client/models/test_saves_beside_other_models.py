@@ -92,6 +92,15 @@ def test_replacement_keeps_the_extras_that_it_has_not_read_and_removes_the_delet
     assert save(Open(name="x", b=2)) == {"name": "x", "a": 3, "b": 2, "new": 1}
 
 
+def test_deleted_extra_stays_in_the_other_documents_of_a_bulk_write() -> None:
+    things = holding(Open, {"name": "x", "a": 1})
+    things.raw.insert_one({"name": "y", "a": 2})
+    read = things.find_one({"name": "x"})
+    del read.a
+    things.bulk_write([ReplaceOne({"name": "x"}, read), ReplaceOne({"name": "y"}, Open(name="y"))])
+    assert things.raw.find({}, {"_id": 0}).sort("name").to_list() == [{"name": "x"}, {"name": "y", "a": 2}]
+
+
 def test_nested_model_with_another_id_keeps_nothing() -> None:
     @dataclass
     class User:

@@ -71,7 +71,7 @@ class ModelForm[M]:
 
     def __init__(self, mapping: ModelMapping[M], foreign_names: Callable[[], set[str]] = set) -> None:
         self.mapping, self.foreign_names = mapping, foreign_names
-        self.deleted: frozenset[str] = frozenset()  # the extras that the replacements of one call remove
+        self.deleted: dict[bytes, set[str]] = {}  # the extras that a replacement of this call removes, by its BSON
         self._original: ModelForm[M] | None = None
         self.values_of_factories: Callable[[str], Sequence[Any] | None] = lru_cache(_CACHED)(
             partial(values_of_factories, mapping)
@@ -123,7 +123,8 @@ class ModelForm[M]:
     def update(self, compiled: Update, spec: Mapping[str, Any], array_filters: Any) -> Update:
         """Return an update that changes what the model reads, and keeps the rest of the document."""
         if compiled.is_replacement:
-            return _FormUpdate(self, compiled, self.lens(self._nested_names, False), {}, is_replacement=True)
+            lens, deleted = self.lens(self._nested_names, False), self.deleted and self.deleted.get(encode(spec))
+            return _FormUpdate(self, compiled, lens, {}, is_replacement=True, deleted=deleted or ())
         names = frozenset([path.partition(".")[0] for changes in spec.values() for path in changes])
         if "$rename" in spec:
             names |= {path.partition(".")[0] for path in spec["$rename"].values()}
@@ -198,11 +199,13 @@ class ModelForm[M]:
                     found[field.stored] = values.store(default, field.shape, field.name)
         return decode(encode(found)) if found else found
 
-    def merged(self, stored: Document, shown: Document, new: Document, written: Any) -> Document:
+    def merged(
+        self, stored: Document, shown: Document, new: Document, written: Any, deleted: Iterable[str]
+    ) -> Document:
         """Return the document to store after a write has made `new` of `shown`. Raises Refused."""
         mapping = self.mapping
         merge = Merge(mapping.values(of_read=True))
-        extras = stored.keys() - self.deleted if written is SAVED else ()  # a replacement may not have read them
+        extras = stored.keys() - deleted if written is SAVED else ()  # a replacement may not have read them
         merged = merge.fields((stored, shown, new), mapping.model, mapping.fields, written, mapping.load, extras=extras)
         return {"_id": None} | merged | {"_id": stored["_id"]}
 
@@ -402,6 +405,7 @@ class _FormUpdate(NamedTuple):
     spec: Mapping[str, Any]
     array_filters: Any = None
     is_replacement: bool = False
+    deleted: Iterable[str] = ()  # the extras that the replacement removes
 
     def apply(
         self, document: Document, environment: Environment, *, position: int | None = None, is_insert: bool = False
@@ -423,7 +427,7 @@ class _FormUpdate(NamedTuple):
             new = self.usual.apply(shown, environment, position=position)
             targets = self.usual.targets(shown, position)
             written = SAVED if targets is None else _written(targets.tree, operators) or {}
-            return self.form.merged(document, shown, new, written)
+            return self.form.merged(document, shown, new, written, self.deleted)
         except Refused as error:
             what = f"the write cannot {'insert' if is_insert else 'keep'} the document: {error}; {error.advice}"
             raise DocumentError(what, Code.DocumentValidationFailure) from None

@@ -42,7 +42,7 @@ from zkv.documents.store.catalogue.forms import TextSearch
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.guard_builds import postpone_usual
 from zkv.documents.store.joined_documents import join
-from zkv.documents.store.layout.bson_codec import Document, decode
+from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.queries.cursors import Cursor
 from zkv.documents.store.queries.id_cursor import IdRead
@@ -430,11 +430,11 @@ class ModelMethods[M]:
 
     def _replacement(self, model: Any) -> Document:
         """Return the document of a model. pydantic still counts a deleted extra as set, so this call can remove it."""
-        extras = getattr(model, "model_extra", None)
+        extras, document = getattr(model, "model_extra", None), self._mapping.document(model)
         if extras is not None and (deleted := model.model_fields_set - {*extras, *type(model).model_fields}):
             self._form = copy(self._form)
-            self._form.deleted |= deleted
-        return self._mapping.document(model)
+            self._form.deleted = self._form.deleted | {encode(document): deleted}
+        return document
 
     def _with_id(self, result: UpdateResult) -> UpdateResult:
         if result.upserted_id is None:

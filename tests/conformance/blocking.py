@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import zkv
+from zkv.documents.methods import QueryBuilder
 
 _DEADLINE_S = 30
 
@@ -28,7 +29,7 @@ class Blocking:
     def call(self, function: Callable[[], Any]) -> Any:
         async def there() -> Any:
             result = function()
-            is_lazy = isinstance(result, zkv.AsyncFoundDocuments)  # it begins at its first document, as its twin does
+            is_lazy = isinstance(result, QueryBuilder)  # the cursor begins at its first result, as its twin does
             return await result if inspect.isawaitable(result) and not is_lazy else result
 
         return self._wrapped(asyncio.run_coroutine_threadsafe(there(), self._loop).result(_DEADLINE_S))

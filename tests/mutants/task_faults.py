@@ -146,8 +146,8 @@ FAULTS = (
         "83",
         "a job runs twice",
         "jobs",
-        "[body.key, rows.key(tasks.VALUE, record.id)]",
-        "[body.key]",
+        "rows.body_key(record.id), rows.key(tasks.VALUE, record.id)",
+        "[rows.body_key(record.id)]",
     ),
     _fault(
         "job without a result frees an id that is used once",

@@ -113,6 +113,13 @@ def test_csv_and_jsonl_have_exact_values(sql: Command) -> None:
     assert first == {"tenant": "globex", "ids": ODD, "total": str(LONG), "made": made, "note": None, "nested": nested}
 
 
+def test_local_time_has_no_zone_beside_one_in_utc(sql: Command) -> None:
+    local = "date_trunc('day', made::TIMESTAMPTZ AT TIME ZONE 'Europe/Berlin')"
+    query = f"SELECT {local} AS day, max(made) AS made FROM invoices GROUP BY 1"
+    sql(query, "--tenant", "acme", "--out", "days.csv", "--format", "csv")
+    assert Path("days.csv").read_text() == "day,made\n2026-03-02 00:00:00,2026-03-01 23:30:00+00\n"
+
+
 def test_file_named_csv_is_guarded_as_an_export_is(sql: Command) -> None:
     row = {"=title": "=1+1", "code": "00123", "inner": "a;@b", "n": -5, "id": ODD, "share": -1.5, "none": None}
     query = "SELECT " + ", ".join(f'{"NULL" if one is None else repr(one)} AS "{name}"' for name, one in row.items())

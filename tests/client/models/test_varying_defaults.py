@@ -10,7 +10,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import partial
 from time import time
-from typing import Any
+from typing import Any, ClassVar
 from uuid import UUID, uuid4
 
 import pytest
@@ -44,6 +44,15 @@ class Stamped:
 
     def __post_init__(self) -> None:
         self.by = self.by or user.get()
+
+
+@dataclass
+class Author:
+    name: str
+    current: ClassVar[Any]
+
+
+Author.current = Author("eve")
 
 
 def twenty() -> int:
@@ -96,6 +105,7 @@ def test_factory_may_compute_from_other_fields() -> None:
         (str, lambda: REGION, "eu"),
         (list[str], lambda: list(user.get() for _ in "a"), "eve"),  # noqa: C400
         (Stamped, Stamped, Stamped("eve")),
+        (Author, lambda: Author.current, Author("eve")),
     ],
 )
 def test_value_that_can_depend_on_the_reader_selects_nothing(kind: Any, factory: Any, value: Any, indexes: Any) -> None:

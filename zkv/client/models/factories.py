@@ -85,7 +85,7 @@ def _named_by(function: FunctionType) -> Iterator[Any]:
     for step in dis.get_instructions(function):
         if step.opname == "LOAD_ATTR" and found and isinstance(found[0], ModuleType | type):
             inner = getattr(found[0], step.argval, None)
-            found = found if type(inner) is found[0] else [inner]
+            found = found if type(inner) is found[0] and not has_fields(found[0]) else [inner]
         elif step.opname != "EXTENDED_ARG":
             yield from found
             found = []

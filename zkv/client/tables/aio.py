@@ -50,10 +50,10 @@ class _Client(Protocol):
 class AsyncTableTransaction[T](TableWrites[T]):
     """`TableTransaction` for asyncio. Reads are awaited. Writes are only buffered, and are not awaited."""
 
-    def __init__(self, txn: AsyncTransaction, codec: TableCodec[T], ask: Callable[..., Any]) -> None:
+    def __init__(self, txn: AsyncTransaction, codec: TableCodec[T]) -> None:
         if not isinstance(txn, AsyncTransaction):
             raise InvalidRequest(f"within needs a transaction of the same kind of client, not {type(txn).__name__}")
-        super().__init__(txn, codec, ask)
+        super().__init__(txn, codec, txn._admitted[0])
         self._txn = txn
 
     @overload
@@ -151,7 +151,7 @@ class AsyncTable[T]:
         return self._codec.name
 
     def within(self, txn: AsyncTransaction) -> AsyncTableTransaction[T]:
-        joined = AsyncTableTransaction(txn, self._codec, self._client.ask)
+        joined = AsyncTableTransaction(txn, self._codec)
         txn._admit(self._client.ask)
         return joined
 

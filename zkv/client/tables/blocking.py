@@ -108,10 +108,10 @@ class TableWrites[T]:
 class TableTransaction[T](TableWrites[T]):
     """A table in a transaction. `Table.within` returns it. Reads return the transaction's own writes."""
 
-    def __init__(self, txn: Transaction, codec: TableCodec[T], ask: Callable[..., Any]) -> None:
+    def __init__(self, txn: Transaction, codec: TableCodec[T]) -> None:
         if not isinstance(txn, Transaction):
             raise InvalidRequest(f"within needs a transaction of the same kind of client, not {type(txn).__name__}")
-        super().__init__(txn, codec, ask)
+        super().__init__(txn, codec, txn._admitted[0])
         self._txn = txn
 
     @overload
@@ -213,7 +213,7 @@ class Table[T]:
 
     def within(self, txn: Transaction) -> TableTransaction[T]:
         """Return this table in a transaction: `users.within(txn).put("ada", user)`."""
-        joined = TableTransaction(txn, self._codec, self._client.ask)
+        joined = TableTransaction(txn, self._codec)
         txn._admit(self._client.ask)
         return joined
 

@@ -10,11 +10,11 @@ from decimal import Decimal
 from enum import Enum
 from functools import partial
 from time import time
-from typing import Any, ClassVar
+from typing import Annotated, Any, ClassVar
 from uuid import UUID, uuid4
 
 import pytest
-from pydantic import BaseModel, Field, create_model, model_validator
+from pydantic import AfterValidator, BaseModel, Field, create_model, field_validator, model_validator
 
 import zkv
 from tests.client.models.memory_database import holding, migrate
@@ -92,6 +92,33 @@ def test_factory_of_constants_stands_in(kind: Any, factory: Any) -> None:
 def test_factory_may_compute_from_other_fields() -> None:
     slug = Field(default_factory=lambda fields: fields["title"].lower())
     assert holding(create_model("Post", title=str, slug=(str, slug)), {"title": "Hi"}).find_one({"slug": "hi"})
+
+
+def test_validator_may_compute_a_default_from_other_fields() -> None:
+    class Post(BaseModel):
+        title: str
+        slug: str = Field("", validate_default=True)
+
+        @field_validator("slug")
+        @classmethod
+        def from_title(cls, slug: str, info: Any) -> str:
+            if len(slug) > 9:
+                raise ValueError("too long")
+            return slug or info.data["title"].lower()
+
+    assert holding(Post, {"title": "Hi"}).find_one({"slug": "hi"}).slug == "hi"
+
+
+@pytest.mark.parametrize("indexes", [[], ["value"]])
+def test_validator_of_a_default_gives_no_document_to_its_reader(indexes: Any) -> None:
+    kind = Annotated[str, AfterValidator(lambda value: value or user.get())]
+    things = holding(create_model("Thing", value=(kind, Field("", validate_default=True))), {}, indexes=indexes)
+    with pytest.raises(zkv.DocumentError, match=r"can vary.*zkv migrate"):
+        things.delete_many({"value": "eve"})
+    with pytest.raises(zkv.CodecError, match="another value at each read"):
+        things.find_one()
+    migrate(things)
+    assert things.raw.find_one()["value"] == "eve"
 
 
 @pytest.mark.parametrize("indexes", [[], ["value"]])

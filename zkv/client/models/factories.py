@@ -13,7 +13,7 @@ from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import EnumType
 from functools import lru_cache, partial
-from types import CodeType, FunctionType, ModuleType
+from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, Final
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -26,21 +26,22 @@ _SCALARS: Final = (bool, int, float, str, bytes, type(None))
 _PURE: Final = (
     *(*_SCALARS, list, tuple, dict, set, frozenset, deque, Counter, OrderedDict, defaultdict),
     *(Decimal, UUID, date, datetime, time, timedelta, timezone, ZoneInfo, UTC),
-    *(abs, len, max, min, range, round, sorted, sum),
+    *(abs, isinstance, len, max, min, range, round, sorted, sum, TypeError, ValueError),
 )
 _GENERATES: Final = re.compile(r"uuid[1467]|ObjectId|token_(hex|urlsafe|bytes)|(utc)?now|today|time(_ns)?")
-_METHODS: Final = frozenset(("get", *(name for name in dir(str) if not name.startswith(("_", "format")))))
+_METHODS: Final = frozenset(("get", "data", *(name for name in dir(str) if not name.startswith(("_", "format")))))
 
 
 def varies(field: Field) -> bool:
-    """Whether the default of a field comes from a factory that can give another value at each read."""
-    return field.factory is not None and not _is_steady(field.factory)
+    """Whether the default of a field comes from code that can give another value at each read."""
+    return not all(map(_is_steady, field.makers))
 
 
 def is_doubtful(field: Field) -> bool:
     """Whether a factory can vary, but names no source of ids or times. So its value may be meant for all documents."""
-    factory: Any = getattr(field.factory, "func", field.factory)
-    names = (getattr(factory, "__name__", ""), *getattr(getattr(factory, "__code__", None), "co_names", ()))
+    makers = [getattr(one, "func", one) for one in field.makers]
+    names = [getattr(one, "__name__", "") for one in makers]
+    names += [name for one in makers for name in getattr(getattr(one, "__code__", None), "co_names", ())]
     return varies(field) and not any(map(_GENERATES.fullmatch, names))
 
 
@@ -60,7 +61,7 @@ def _is_steady(factory: Any) -> bool:
 def _qualifies(named: Any, outer: tuple[Any, ...]) -> bool:
     if any(named is one for one in (*_PURE, *outer)):
         return True
-    outer = (*outer, named)
+    outer, named = (*outer, named), named.__func__ if type(named) is MethodType else named
     if type(named) is partial:
         given = (*named.args, *named.keywords.values())
         return all(type(one) in _SCALARS or _qualifies(one, outer) for one in (named.func, *given))
@@ -72,7 +73,7 @@ def _qualifies(named: Any, outer: tuple[Any, ...]) -> bool:
     if has_fields(kind):
         init = getattr(kind.__init__, "__code__", None)  # type: ignore[misc]  # a dataclass compiles its own
         has_code = has_hooks(kind) or not (is_pydantic(kind) or init is None or init.co_filename.startswith("<"))
-        return not has_code and all(_qualifies(one.factory, outer) for one in fields_in(named) if one.factory)
+        return not has_code and all(_qualifies(one, outer) for field in fields_in(named) for one in field.makers)
     is_text = issubclass(kind, STORED_AS_TEXT) or is_url(kind) or kind.__module__ == "pydantic.types"
     return is_text or isinstance(kind, EnumType) or kind in _PURE
 

@@ -135,6 +135,10 @@ class FieldSchema:
         self.may_change = self.converts or any(map(_may_change, (config, *(node for node, _ in nodes))))  # a value
         defaults = [node for node, _ in nodes[:2] if node["type"] == "default"]
         self.validates_default = any(one.get("validate_default", config.get("validate_default")) for one in defaults)
+        functions = [node["function"]["function"] for node, _ in nodes if node["type"].startswith("function")]
+        self.validators_of_default = [
+            one for one in functions if self.validates_default and not _is_of(one, "pydantic")
+        ]
 
     @cached_property
     def accepted_ranks(self) -> frozenset[int]:

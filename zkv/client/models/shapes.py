@@ -40,7 +40,7 @@ class Field(NamedTuple):
     """A field with its names in Python, in the document, and in the input of the library that builds the model.
 
     - `is_constant`: the default is a value, or the class of an empty container.
-    - `factory`: the function that makes the default. pydantic can give it the other fields.
+    - `makers`: the factory of the default, which pydantic can give the other fields, and the validators that get it.
     - `other_names`: the library also accepts the field under these. A read refuses a document that has one.
     - `converts`: a validator gets the stored value, so a read may accept any type.
     - `has_derived_default`: a validator or other fields decide what a read makes of the missing field.
@@ -52,7 +52,7 @@ class Field(NamedTuple):
     shape: "Shape"
     default: Callable[[], Any] | None = None
     is_constant: bool = False
-    factory: Callable[..., Any] | None = None
+    makers: tuple[Callable[..., Any], ...] = ()
     other_names: tuple[str, ...] = ()
     converts: bool = False
     has_derived_default: bool = False
@@ -318,14 +318,13 @@ def _pydantic_field(kind: Any, name: str, info: Any) -> Field:
     shape = Shape(*get_args(info.annotation)) if is_ordered else Shape(info.annotation)  # see `text_forms`
     stored = info.serialization_alias or name
     sought = [path[0] for path in schema_of(kind).lookups(name) if not path[1:]] or [name]
-    field = Field(
-        name, stored, stored if stored in sought else sought[0], shape, default, is_constant, info.default_factory
-    )
+    schema = schema_of(kind).field(name)
+    makers = tuple(filter(None, (info.default_factory, *schema.validators_of_default)))
+    field = Field(name, stored, stored if stored in sought else sought[0], shape, default, is_constant, makers)
     taken = {"_id", *(one.serialization_alias or own for own, one in kind.__pydantic_fields__.items())}
     taken |= kind.__pydantic_fields__.keys() - {name}
     aliases = getattr(info.validation_alias, "choices", [info.validation_alias])
     others = dict.fromkeys(one for one in (name, *aliases) if isinstance(one, str) and one not in taken)
-    schema = schema_of(kind).field(name)
     is_derived = not info.is_required() and (not has_default or schema.validates_default)
     return field._replace(other_names=tuple(others), converts=schema.converts, has_derived_default=is_derived)
 
@@ -343,11 +342,11 @@ def _beside(field: Field, fields: list[Field], lookups: list[list[Any]]) -> Fiel
 
 
 def _default(field: Any, missing: object) -> tuple[Any, bool, Any]:
-    """Return the `default`, `is_constant` and `factory` of a `Field`."""
+    """Return the `default`, `is_constant` and `makers` of a `Field`."""
     if field.default_factory is not missing:
-        return field.default_factory, field.default_factory in _EMPTY, field.default_factory
+        return field.default_factory, field.default_factory in _EMPTY, (field.default_factory,)
     has_default = field.default is not missing and field.default is not msgspec.UNSET
-    return (lambda: field.default) if has_default else None, has_default, None
+    return (lambda: field.default) if has_default else None, has_default, ()
 
 
 def _distinct(annotations: list[Any]) -> Shape:

@@ -52,6 +52,23 @@ def test_report_sees_commits_whatever_its_first_value_was(app: zkv.App, first: i
         app.sql(query, [first])
 
 
+@pytest.mark.parametrize("as_table", [False, True])
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "1 = ANY([id])",
+        "EXISTS (SELECT 1 FROM unnest([id, 5]) AS items(item) WHERE item = 1)",
+        "id NOT IN (SELECT id FROM invoices AS larger WHERE larger.total > invoices.total) AND id > 0",
+    ],
+)
+def test_first_report_can_count_by_a_correlated_subquery(app: zkv.App, condition: str, as_table: bool) -> None:
+    invoices = invoices_of(app, a=[1, 2])
+    with app.tenant("a"):
+        invoices.raw.update_one({"_id": 0}, {"$set": {"made": "no time"}})  # the query does not read this column
+        report = app.sql(f"SELECT count(*) FROM invoices WHERE {condition}")
+        assert only(report.to_arrow().to_pylist() if as_table else report) == 1
+
+
 def test_nothing_remains_of_a_dropped_tenant_in_the_copy_of_its_name(app: zkv.App, pool: Pool) -> None:
     invoices_of(app, a=["777.123456"])
     with app.tenant("a"):

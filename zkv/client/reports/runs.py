@@ -15,6 +15,7 @@ from zkv.client.reports.instances import Instance, duckdb
 from zkv.client.reports.pool import MEMORY_VARIABLE, pool_of_process
 from zkv.client.reports.requests import ReportRequest, Surroundings
 from zkv.client.reports.results import Query
+from zkv.client.reports.stored_tables import NOT_LOADED
 from zkv.client.reports.threads import keeping_signals
 from zkv.client.reports.typed_queries import digits_of, require_fit
 from zkv.core.client.computation import rely_on_row, running
@@ -69,13 +70,25 @@ class CheckedReport:
     def _with_current_digits[T](self, around: Surroundings, copy: Copy, fetch: Callable[[Query], T]) -> T:
         """A table remembers a NaN or a long number. If a deleted one can have caused a failure, it is loaded again."""
         try:
-            return self._query(around, copy, fetch)
+            return self._with_enough_columns(around, copy, fetch)
         except (InvalidRequest, duckdb.DataError, duckdb.BinderException) as error:
             names = may_be_too_wide(error, self._plan.needs, copy.tables)
             if not names or not copy.is_sound:
                 raise
         with self._pool.working(copy, around.deadline):
             copy.release(names)
+        return self._with_enough_columns(around, copy, fetch)
+
+    def _with_enough_columns[T](self, around: Surroundings, copy: Copy, fetch: Callable[[Query], T]) -> T:
+        """DuckDB can compute columns that a query does not read, as for a count by a correlated subquery."""
+        try:
+            return self._query(around, copy, fetch)
+        except duckdb.Error as error:
+            whole = list(filter(copy.lacks, (one._replace(used=one.columns) for one in self._plan.needs)))
+            if NOT_LOADED not in str(error) or not whole or not copy.is_sound:
+                raise
+        with self._pool.working(copy, around.deadline):
+            copy.load(whole)
         return self._query(around, copy, fetch)
 
     def _query[T](self, around: Surroundings, copy: Copy, fetch: Callable[[Query], T]) -> T:

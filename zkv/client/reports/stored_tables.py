@@ -35,6 +35,7 @@ _OWN: Final = {
     "misfits": "VARCHAR",
     SIZE: "INTEGER",
 }
+NOT_LOADED: Final = "zkv has not loaded this column"
 _INSERT_BYTES: Final = 512 * 1024  # of JSON in one statement, whose parser needs many times that memory
 _PLAIN_MIN: Final = 20_000  # fewer new rows are not worth their compression
 _STATEMENT_BYTES: Final = 4 * 1024  # about what DuckDB keeps of a small change
@@ -234,7 +235,7 @@ class StoredTable:
 
 def _absent(column: Column) -> str:
     """A column that is not loaded needs its type, because DuckDB also binds a subquery that it then leaves out."""
-    return f"CAST(error('zkv has not loaded this column') AS {column.type.sql(Digits())})"
+    return f"CAST(error('{NOT_LOADED}') AS {column.type.sql(Digits())})"
 
 
 def _value(column: Column, document: Document | Misfit | None, digits: Digits) -> Any:

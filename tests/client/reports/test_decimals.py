@@ -77,6 +77,23 @@ def test_check_is_repeated_for_a_value_with_more_digits(app: zkv.App) -> None:
             rows(app.sql(query, [large], all_tenants=True))
 
 
+@pytest.mark.parametrize("totals", [[], ["7"], ["7.5"], ["7.25"]])
+def test_number_in_the_query_may_have_more_places_than_the_column(app: zkv.App, totals: list[str]) -> None:
+    invoices_of(app, **({"a": totals} if totals else {}))
+    query = "SELECT coalesce(sum(total), 0.00), greatest(sum(total), 9.995) FROM invoices"
+    with app.tenant("a"):
+        assert rows(app.sql(query)) == [(sum(map(Decimal, totals)), Decimal("9.995"))]
+        assert only(app.sql("SELECT count(*) FROM invoices WHERE total > '6.999'")) == len(totals)
+
+
+def test_cast_without_digits_rounds_no_decimal(app: zkv.App) -> None:
+    invoices_of(app, a=["100.25"])
+    with app.tenant("a"):
+        assert only(app.sql("SELECT round(sum(total)::NUMERIC, 1) FROM invoices")) == Decimal("100.3")
+        with pytest.raises(zkv.InvalidRequest, match="without digits keeps 3"):
+            rows(app.sql("SELECT (total * 0.921345)::NUMERIC FROM invoices"))
+
+
 def test_query_may_round_by_a_cast(app: zkv.App) -> None:
     invoices_of(app, a=["100.25"])
     with app.tenant("a"):

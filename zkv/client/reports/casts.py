@@ -24,6 +24,7 @@ INTEGERS: Final = [
 FLOATS: Final = ("FLOAT", "DOUBLE")
 _ROUNDING: Final = ("round", "round_even", "roundbankers")
 _KEEPING_A_HALF: Final = ("+", "-", "*", "abs", "sum", "min", "max", "first", "CASE_EXPR", "OPERATOR_COALESCE")
+_DECIMALS: Final = ("DECIMAL", "NUMERIC", "DEC")
 _DEFAULT_DIGITS: Final = (18, 3)
 
 
@@ -41,6 +42,12 @@ def precision_of(text: str) -> Precision:
         return Precision(len(format(Decimal(text), "f").partition(".")[2].rstrip("0")))
     zone = _ZONED.fullmatch(text)
     return Precision(0, True, bool(_UTC.fullmatch(zone[1]))) if zone else Precision()
+
+
+def scales_of_literals(parsed: Sequence[Node]) -> set[int]:
+    """Return the places of the numbers that a query spells, also between quotes."""
+    texts = [one["text"] for one in parsed if one.get("kind") in ("NUMERIC", "STRING")]
+    return {len(one.partition(".")[2]) for one in texts if FRACTION.fullmatch(one)}
 
 
 def is_power_of_ten(number: float | Decimal) -> bool:
@@ -91,6 +98,15 @@ class Casts:
             if has_other_zone and any(one in TIMESTAMPS for one in scalars(cast["return_type"])):
                 what = "DuckDB would ignore the time zone of a text that the report uses as a time"
                 raise InvalidRequest(what, advice="pass a datetime, or cast the text as in `?::TIMESTAMPTZ`")
+
+    def require_kept_places(self) -> None:
+        """Raise InvalidRequest if a cast to NUMERIC without digits rounds a decimal. In PostgreSQL, it keeps all."""
+        for cast in [one for one in self._casts if not self.is_implied(one)]:
+            written = self._written[cast["query_location"]]
+            if written["type_name"].upper() in _DECIMALS and not written["children"]:
+                for old, new in [(old, new) for old, new in _places(cast) if new < old]:
+                    what = f"DuckDB would round a decimal with {old} places, because NUMERIC without digits keeps {new}"
+                    raise InvalidRequest(what, advice=f"leave the cast out, or write DECIMAL(38, {old})")
 
     def require_exact_halves(self) -> None:
         """Raise InvalidRequest if the query rounds a decimal that it has divided by a power of ten.
@@ -155,6 +171,6 @@ def _scales(kind: Node) -> list[int]:
 
 def _written_scales(written: Node) -> Iterator[int]:
     for node in nodes(written):
-        if node.get("type_name", "").upper() in ("DECIMAL", "NUMERIC", "DEC"):
+        if node.get("type_name", "").upper() in _DECIMALS:
             digits = [int(one["literal"]["text"]) for one in node.get("children", [])] or _DEFAULT_DIGITS
             yield digits[1] if len(digits) > 1 else 0

@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from zkv.client.reports.casts import Casts
+from zkv.client.reports.casts import Casts, scales_of_literals
 from zkv.client.reports.comparisons import require_comparable
 from zkv.client.reports.decimals import ColumnDigits
 from zkv.client.reports.expressions import Expressions
@@ -68,6 +68,7 @@ def typed_query(
     bind = partial(_bind, planner, query, values)
     statement, digits, parsed, plan, casts = _without_rounding(bind, digits, parameters.scales)
     casts.require_kept_zones()
+    casts.require_kept_places()
     casts.require_exact_halves()
     require_comparable(plan, casts, digits, is_summary=any(one.get("show_type") == "SUMMARY" for one in parsed))
     if parameters.has_naive_time or has_other_clocks(parsed, needs):
@@ -84,7 +85,8 @@ def _without_rounding(bind: Callable[[ColumnDigits], _Bound], digits: ColumnDigi
     own = bind(digits)
     if (refusal := own.casts.rounding()) is None:
         return own
-    wider = dict.fromkeys(map(digits.with_scale, sorted(scales | {one.scale for one in digits})))
+    scales = scales | scales_of_literals(own.parsed) | {one.scale for one in digits}
+    wider = dict.fromkeys(map(digits.with_scale, sorted(scales)))
     for other in [one for one in wider if one != digits]:
         with suppress(InvalidRequest):  # a product needs too many places
             if (found := bind(other)).casts.rounding() is None:

@@ -120,10 +120,16 @@ def test_local_time_has_no_zone_beside_one_in_utc(sql: Command) -> None:
     assert Path("days.csv").read_text() == "day,made\n2026-03-02 00:00:00,2026-03-01 23:30:00+00\n"
 
 
-def test_file_named_csv_is_guarded_as_an_export_is(sql: Command) -> None:
+def test_file_named_csv_has_guards_only_on_request(sql: Command) -> None:
     row = {"=title": "=1+1", "code": "00123", "inner": "a;@b", "n": -5, "id": ODD, "share": -1.5, "none": None}
     query = "SELECT " + ", ".join(f'{"NULL" if one is None else repr(one)} AS "{name}"' for name, one in row.items())
-    sql(query, "--out", "a.csv")
+    refusal = sql(query, "--out", "a.csv", code=2)[1]
+    assert "--format csv" in refusal
+    assert "xlsx" not in refusal
+    assert not Path("a.csv").exists()
+    sql("SELECT 'tea' AS name, -5 AS n", "--out", "a.csv")
+    assert Path("a.csv").read_text("utf-8-sig").splitlines() == ["name,n", "tea,-5"]
+    sql(query, "--out", "a.csv", "--format", "spreadsheet")
     text = Path("a.csv").read_bytes()
     assert f"{GUARD}=1+1".encode() in text
     assert text == b"".join(write_documents([row], Format.spreadsheet, lambda _: None))

@@ -46,14 +46,17 @@ def guarded(text: str) -> str:
     return text if _NEGATIVE_NUMBER.fullmatch(text) else _UNSAFE.sub(GUARD, text)
 
 
-def without_need_of_guards(lines: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the lines of a file for spreadsheets while all programs read them alike. Raises InvalidRequest."""
+def without_need_of_guards(lines: Iterable[bytes], for_spreadsheets: str) -> Iterator[bytes]:
+    """Yield the lines of a file for spreadsheets while all programs read them alike.
+
+    Raises InvalidRequest, whose advice names what the command offers `for_spreadsheets`.
+    """
     for line in lines:
         if _GUARD_BYTES in line:
             cell = re.split('[,"\r\n]', line.partition(_GUARD_BYTES)[2].decode(errors="replace"))[0]
             raise InvalidRequest(
                 f"a spreadsheet would convert or run the cell {cell[:40]!r} of a csv file",
-                advice="use --format csv for exact texts; for a spreadsheet, an xlsx file or --format spreadsheet",
+                advice=f"use --format csv for exact texts; for a spreadsheet, {for_spreadsheets}",
             )
         yield line
 

@@ -29,6 +29,7 @@ from zkv.documents.store.following.snapshot_source import SnapshotSource
 from zkv.errors import InvalidRequest, ZkvError
 from zkv.files.documents import table_lines
 from zkv.files.formats import Format
+from zkv.files.formula_guards import without_need_of_guards
 from zkv.storage.whole_files import whole_file
 
 
@@ -45,7 +46,12 @@ def _write_spreadsheet(file: BinaryIO, query: Query) -> None:
     file.writelines(table_lines(*outputs.cells(query), Format.spreadsheet))
 
 
-_BY_SUFFIX: Final = {".csv": ReportFormat.spreadsheet, ".jsonl": ReportFormat.jsonl, ".parquet": ReportFormat.parquet}
+def _write_for_any_reader(file: BinaryIO, query: Query) -> None:
+    lines = table_lines(*outputs.cells(query), Format.spreadsheet)
+    file.writelines(without_need_of_guards(lines, "--format spreadsheet"))
+
+
+_BY_SUFFIX: Final = {".csv": _write_for_any_reader, ".jsonl": outputs.write_jsonl, ".parquet": outputs.write_parquet}
 _WRITERS: Final = {
     ReportFormat.csv: outputs.write_csv,
     ReportFormat.spreadsheet: _write_spreadsheet,
@@ -71,7 +77,7 @@ def sql(
     ] = None,
     form: Annotated[
         ReportFormat | None,
-        typer.Option("--format", "-f", help="Format; default: by the file's name (*.csv: spreadsheet)."),
+        typer.Option("--format", "-f", help="Format; default: by the file's name."),
     ] = None,
     address: o.AddressOption = o.ADDRESS,
     as_json: o.JsonOption = False,
@@ -100,7 +106,7 @@ def sql(
         report = _SnapshotReport(app, query, all_tenants=all_tenants, with_copies=with_copies)
         if out is not None:
             with whole_file(str(out)) as file:
-                report.run(partial(_WRITERS[form or _BY_SUFFIX[out.suffix.lower()]], file), [file.name])
+                report.run(partial(_WRITERS[form] if form else _BY_SUFFIX[out.suffix.lower()], file), [file.name])
             return
         result = report.run(lambda query: list(outputs.json_lines(query)) if as_json else outputs.texts(query))
     if isinstance(result, outputs.Texts):

@@ -129,7 +129,9 @@ class _Output(NamedTuple):
             self.write_table(target, table)
 
     def write_lines(self, target: BinaryIO, lines: Iterable[bytes]) -> None:
-        target.writelines(without_need_of_guards(lines) if self.is_for_any_reader else lines)
+        if self.is_for_any_reader:
+            lines = without_need_of_guards(lines, "an xlsx file or --format spreadsheet")
+        target.writelines(lines)
 
     def write_table(self, target: BinaryIO, table: Table, *, has_pairs: bool = False) -> None:
         if self.form is FileFormat.xlsx:

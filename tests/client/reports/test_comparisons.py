@@ -1,7 +1,7 @@
 """A report compares a value as `find` does, or refuses the query."""
 
 from dataclasses import dataclass, field
-from datetime import date
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
@@ -23,6 +23,11 @@ class Order:
     weight: float = 1.0
     total: Decimal = Decimal("0.10")
     tags: list[str] = field(default_factory=lambda: ["1"])
+
+
+@dataclass
+class Visit:
+    made: datetime
 
 
 @pytest.fixture
@@ -95,3 +100,23 @@ def test_nan_is_not_taken_for_the_greatest_number(app: zkv.App, orders: "zkv.Typ
         assert count(app, condition) == 1
     orders.delete_one({"id": 3})
     assert count(app, "weight > 100") == 1
+
+
+@pytest.mark.usefixtures("orders")
+def test_each_number_of_places_has_its_own_check(app: zkv.App) -> None:
+    query = "SELECT coalesce(round(sum(total * 0.125), ?), sum(id * 0.01)) FROM orders"
+    assert only(app.sql(query, [2])) == Decimal("0.03")
+    with pytest.raises(zkv.InvalidRequest, match="would round a decimal"):
+        rows(app.sql(query, [3]))
+
+
+def test_time_in_a_union_or_variant_keeps_its_zone(app: zkv.App) -> None:
+    made = datetime(2026, 3, 1, tzinfo=UTC)
+    app.collection("visits", Visit).insert_one(Visit(made))
+    for form in "{}::VARIANT", "union_value(at_time := {})", "([{}]::VARIANT[])[1]":
+        with pytest.raises(zkv.InvalidRequest, match="TIMESTAMPTZ"):
+            rows(app.sql(f"SELECT {form.format('made')} FROM visits"))
+        assert only(app.sql(f"SELECT {form.format('made::TIMESTAMPTZ')} FROM visits")) == made
+    local = "SELECT (made::TIMESTAMPTZ AT TIME ZONE 'Europe/Berlin')::VARIANT FROM visits"
+    assert only(app.sql(local)) == made.replace(hour=1, tzinfo=None)
+    assert only(app.sql("SELECT {'n': 1::VARIANT, 'made': made} FROM visits")) == {"n": 1, "made": made}

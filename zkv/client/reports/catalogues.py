@@ -32,6 +32,7 @@ class Plan(NamedTuple):
     lists_tenants: bool
     bounds: dict[str, int]
     needs_own_copy: bool
+    has_choosing_values: bool
 
 
 class Check(NamedTuple):
@@ -64,10 +65,10 @@ class Catalogue:
         """Check a query, unless that was done. Raises InvalidRequest."""
         return self._once(check, (Plan, check.parameters.names), self._plan, check)
 
-    def typed(self, check: Check, needs: list[Need], digits: ColumnDigits) -> TypedQuery:
+    def typed(self, check: Check, plan: Plan, digits: ColumnDigits) -> TypedQuery:
         """Return the query for tables with these digits. Raises InvalidRequest if DuckDB would change a value."""
-        key = TypedQuery, check.parameters.form, digits
-        return self._once(check, key, typed_query, check.query, needs, check.parameters, digits)
+        key = TypedQuery, check.parameters.form, digits, check.parameters.choices if plan.has_choosing_values else ()
+        return self._once(check, key, typed_query, check.query, plan.needs, check.parameters, digits)
 
     def _add(self, table: Table) -> None:
         columns = table.columns()
@@ -93,14 +94,14 @@ class Catalogue:
 
     def _plan(self, planner: Planner, check: Check) -> Plan:
         with planner(ColumnDigits()) as binder:
-            used, calls = reads_of(binder, check.query, check.parameters.values)
+            used, calls, has_choosing_values = reads_of(binder, check.query, check.parameters.values)
         needs = [
             Need(table, columns, [one for one in columns if one.name in used[name.lower()]])
             for name, (table, columns) in self._tables.items()
             if name.lower() in used
         ]
         needs_own_copy = any(one["function_name"].lower() in _WITH_HISTORY for one in calls)
-        return Plan(needs, self._all_tenants and TENANTS in used, bounds_of(calls), needs_own_copy)
+        return Plan(needs, self._all_tenants and TENANTS in used, bounds_of(calls), needs_own_copy, has_choosing_values)
 
     @contextmanager
     def _planner(self, check: Check, binders: list[Binder], digits: ColumnDigits) -> Iterator[Binder]:

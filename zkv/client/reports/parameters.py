@@ -54,6 +54,12 @@ class Parameters:
         return _form(self.values) if isinstance(self.values, dict) else tuple(map(_form, self.values))
 
     @property
+    def choices(self) -> Hashable:
+        """The values that can name a field or a number of places."""
+        values = self.values.values() if isinstance(self.values, dict) else self.values
+        return tuple(one if isinstance(one, int | str) else None for one in values)
+
+    @property
     def with_times(self) -> set[str]:
         """The names or numbers of the values that have a datetime."""
         named = self.values.items() if isinstance(self.values, dict) else enumerate(self.values, 1)

@@ -24,6 +24,10 @@ _OPERATORS: Final = frozenset(
         *("MATERIALIZED_CTE", "RECURSIVE_CTE", "CTE_REF"),
     )
 )
+_CHOOSING: Final = (
+    *("round", "round_even", "roundbankers", "trunc", "struct_extract", "array_extract"),
+    *("->", "->>", "json_extract", "json_extract_string", "json_extract_path", "json_extract_path_text"),
+)
 _ONE_QUERY: Final = "write one SELECT that only reads the app's collections; a PIVOT must list its values with IN"
 
 Node = dict[str, Any]
@@ -54,10 +58,14 @@ class _Place(NamedTuple):
 
 
 class Reads(NamedTuple):
-    """The `columns` that a query reads, by the name of each table in lower case, and its parsed `calls`."""
+    """The `columns` that a query reads, by the name of each table in lower case, and its parsed `calls`.
+
+    It `has_choosing_values` if a value chooses a field or a number of places, and thereby the type of an expression.
+    """
 
     columns: dict[str, frozenset[str]]
     calls: list[Node]
+    has_choosing_values: bool
 
 
 def reads_of(binder: Binder, query: str, values: Values = ()) -> Reads:
@@ -83,7 +91,17 @@ def reads_of(binder: Binder, query: str, values: Values = ()) -> Reads:
         read = {column["index"] for column in operator["column_indexes"]}
         columns = {name for index, name in enumerate(operator["names"]) if reads_any_column or index in read}
         needs[table] = needs.get(table, frozenset()) | columns
-    return Reads(needs, _calls(parsed))
+    return Reads(needs, _calls(parsed), any(map(_chooses_by_a_value, parsed)))
+
+
+def _chooses_by_a_value(parsed: Node) -> bool:
+    if parsed.get("function_name", "").lower() in _CHOOSING:
+        choice = parsed["arguments"][1:]
+    elif parsed.get("type") == "ARRAY_EXTRACT":
+        choice = parsed["children"][1:]
+    else:
+        choice = parsed["expr"] if parsed.get("class") == "LAMBDA" else []  # `->` is parsed as a lambda
+    return any(one.get("function_name") == "getvariable" for one in nodes(choice))
 
 
 def bound(binder: Binder, query: str, values: Values) -> tuple[list[Node], object]:

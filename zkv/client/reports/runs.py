@@ -96,7 +96,7 @@ class CheckedReport:
         if plan.needs or plan.lists_tenants:
             self._bind(copy, self._refresh(around, copy))
         digits = digits_of(plan.needs, copy.tables)
-        typed = self._catalogue.typed(self._check(around.deadline), plan.needs, digits)
+        typed = self._catalogue.typed(self._check(around.deadline), plan, digits)
         with self._pool.working(copy, around.deadline):
             copy.show(plan.needs, typed.digits)
             copy.instance.bound_sizes(plan.bounds)

@@ -77,6 +77,7 @@ def typed_query(
             plan = Expressions(bound(binder, visible, values)[1])
     clocks = Clocks(plan, needs)
     clocks.require_fit()
+    clocks.require_returned_zones()
     return TypedQuery(statement, digits, clocks.naive_places(), True in _cut_times(needs))
 
 

@@ -29,6 +29,7 @@ NAIVE_MARK: Final = _EPOCH + timedelta(microseconds=_NAIVE_MICROSECONDS)
 _ZONED: Final = ("TIMESTAMP WITH TIME ZONE", "TIMESTAMPTZ_NS")
 _INSTANTS: Final = (*TIMESTAMPS, *_ZONED)
 _TIMES: Final = (*_INSTANTS, "DATE")
+_HIDING: Final = ("UNION", "VARIANT")
 _TODAY: Final = ("current_date", "today", "current_localtime", "get_current_time")
 _NOW: Final = ("current_localtimestamp", "localtimestamp")
 _PRESENT: Final = (
@@ -111,6 +112,16 @@ class Clocks:
             self._require_comparable(*pair)
             self._require_comparable(*reversed(pair))
 
+    def require_returned_zones(self) -> None:
+        """Raise InvalidRequest if the result has a TIMESTAMP in UTC within a UNION or VARIANT, which hides its type."""
+        traced = [node for one in self._plan.outputs for node, _ in self._plan.trace(one, _hides_types)]
+        for holder in [one for one in traced if type_of(one)["id"] in _HIDING or (is_cast(one) and _hides_types(one))]:
+            for time in [one for one, _ in self._plan.inputs(holder) if _has(one, TIMESTAMPS)]:
+                clocks = self._of(time)
+                if not _hides_types(time) and (clocks - _WITHOUT_ZONE or not (clocks or self._has_others)):
+                    what = "a time within a UNION or VARIANT value would return without its zone"
+                    raise InvalidRequest(what, advice="cast the time first, as in `made::TIMESTAMPTZ::VARIANT`")
+
     def naive_places(self) -> frozenset[Place]:
         """Return where the result has a TIMESTAMP that is not in UTC. Raises InvalidRequest if it can be either.
 
@@ -180,6 +191,10 @@ def _zone_of(node: Node) -> str | None:
 
 def _has(node: Node, types: Sequence[str]) -> bool:
     return any(one in types for one in scalars(type_of(node)))
+
+
+def _hides_types(node: Node) -> bool:
+    return any(one.get("id") in _HIDING for one in nodes(type_of(node)))
 
 
 def _reads_time(node: Node) -> bool:

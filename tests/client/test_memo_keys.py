@@ -1,13 +1,16 @@
 """Equal calls have one key in every process, different calls have different keys, and unstable ones are refused."""
 
+import re
 import subprocess
 import sys
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, IntEnum
+from fractions import Fraction
 from functools import cached_property, partial, wraps
+from ipaddress import ip_address, ip_interface, ip_network
 from itertools import permutations, product
 from pathlib import Path
 from types import SimpleNamespace
@@ -17,7 +20,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 from bson import ObjectId
-from pydantic import BaseModel
+from pydantic import AnyUrl, BaseModel, ByteSize, HttpUrl, NameEmail, PostgresDsn, SecretStr
 
 import zkv
 from tests.processes import importing_from_cwd
@@ -89,6 +92,30 @@ def test_different_values_have_different_keys() -> None:
     assert len({*map(key, values), key(1, 11), key(1, 10, 1), key(1, more=1)}) == len(values) + 3
 
 
+def test_values_of_usual_fields_have_keys() -> None:
+    def values() -> list[object]:
+        made: list[object] = [HttpUrl("http://a.org"), HttpUrl("http://a.org/?b"), AnyUrl("http://a.org/")]
+        made += [PostgresDsn(f"postgres://u:{word}@{hosts}/db") for word in "ab" for hosts in ("one", "one,two")]
+        made += ["http://a.org/", NameEmail("a", "a@a.org"), NameEmail("b", "a@a.org"), ByteSize(1), ByteSize(2), 1]
+        made += [deque([1, 2]), deque([2, 1]), deque([1, 2], 2), [1, 2], Fraction(1, 3), Fraction(1)]
+        made += [re.compile("a"), re.compile(b"a"), re.compile("a", re.IGNORECASE)]
+        return [*made, ip_address("::1"), ip_address("::1%a"), ip_interface("::1"), ip_network("::1")]
+
+    keys = [key(Point(one)) for one in values()]
+    assert keys == [key(Point(one)) for one in values()]
+    assert len(set(keys)) == len(keys)
+
+
+@pytest.mark.parametrize(
+    "equal",
+    [(Fraction(4, 2), 2), (Fraction(1, 1024), 2**-10), (Fraction(1, 10), Decimal("0.10")), (deque([1], 5), deque([1]))],
+)
+def test_equal_fractions_and_deques_are_invalidated_together(equal: Any) -> None:
+    keys = CallKeys(page, "page")
+    for called, invalidated in permutations(equal):
+        assert {*keys.of_call((called,), {})} & {*keys.to_invalidate((invalidated,), {})}
+
+
 def test_key_stays_the_same_in_later_releases() -> None:
     assert key({"a", "b", "é"}, at=[1.5, None]) == b"page:ad4e9c8feffbe11cb00e3b27abac5e9b3f713d91"
 
@@ -108,7 +135,7 @@ def test_key_is_the_same_in_a_program_and_in_an_imported_module(tmp_path: Path) 
 def test_argument_without_a_stable_key_is_refused() -> None:
     cycle: list[object] = []
     cycle.append(cycle)
-    for value in (object(), [Point(object())], Point, page, iter([]), cycle):
+    for value in (object(), [Point(object())], Point, page, iter([]), cycle, SecretStr("a")):
         with pytest.raises(zkv.InvalidRequest, match="argument item of page cannot be part of a cache key"):
             key(value)
 

@@ -5,12 +5,14 @@ Stored keys depend on these texts. So state that few values have is appended onl
 
 import dataclasses
 import inspect
+import re
 import sys
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, Flag
+from fractions import Fraction
 from functools import lru_cache
 from itertools import takewhile
 from pathlib import Path, PurePath, PureWindowsPath
@@ -30,7 +32,7 @@ from zkv.core.client.codecs.object_state import (
 
 _Write: TypeAlias = Callable[[Any], str]
 # `str` gives the whole value of these classes. A subclass can have more state, so it does not count.
-_WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, date, timedelta, UUID})
+_WRITTEN_BY_STR: Final = frozenset({type(None), bool, float, date, timedelta, UUID, Fraction})
 MAIN_MODULES: Final = ("__main__", "__mp_main__")
 _BSON_MODULES: Final = ("bson.binary", "bson.decimal128", "bson.timestamp", "bson.datetime_ms")  # of further ids
 
@@ -144,8 +146,16 @@ def _constants(kind: Any) -> list[object]:
 
 def _scalar_text(value: Any) -> str | None:
     kind = type(value)
-    if kind in _WRITTEN_BY_STR or is_object_id(kind):
+    if kind in _WRITTEN_BY_STR or is_object_id(kind) or kind.__module__ == "ipaddress":
         return str(value)
+    if kind.__module__ == "pydantic.networks" and hasattr(kind, "unicode_string"):  # a URL
+        return str(value)
+    if (kind.__module__, kind.__name__) == ("pydantic.networks", "NameEmail"):
+        return ascii((value.name, value.email))
+    if (kind.__module__, kind.__name__) == ("pydantic.types", "ByteSize"):
+        return hex(value)
+    if kind is re.Pattern:
+        return f"{value.pattern!a} {value.flags}"
     if kind is Decimal:
         return str(value).replace("e", "E")  # the caller's decimal context chooses the letter
     if kind is bytes:
@@ -180,6 +190,8 @@ def _parts(value: Any, write: _Write) -> list[str]:
     kind: Any = type(value)
     if kind in (list, tuple, set, frozenset, *DICTS, OrderedDict):
         return _content(kind, value, write)
+    if kind is deque:
+        return [*map(write, value), f"maxlen={value.maxlen}"]
     layout, own = layout_of(kind), getattr(value, "__dict__", {})
     assigned = {name: own[name] for name in layout.skipped.intersection(own) if _is_assigned(value, name, own[name])}
     base, attributes = layout.base, attributes_of(value) | assigned

@@ -4,11 +4,12 @@ A function can tell such arguments apart, so each has its own result. They also 
 invalidated together. For the usual form of a value, both texts are the same, and a call needs no further key.
 """
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from contextlib import suppress
 from copy import copy
 from datetime import UTC, date, datetime
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
+from fractions import Fraction
 from typing import Any, Final
 from uuid import UUID
 
@@ -34,6 +35,12 @@ def usual_form(value: Any) -> Any:
     kind = type(value)
     if kind is float or (kind is Decimal and value.is_finite()):
         return _usual_number(value)
+    if kind is Fraction:  # this precision holds each quotient that has an end
+        digits = value.numerator.bit_length() + value.denominator.bit_length()
+        quotient = Context(prec=digits, traps=[]).divide(value.numerator, value.denominator)
+        return _usual_number(quotient) if quotient == value else value
+    if kind is deque:
+        return deque(value)
     if kind is datetime:
         with suppress(OverflowError):
             return value.replace(fold=0) if value.utcoffset() is None else value.astimezone(UTC)

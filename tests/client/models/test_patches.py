@@ -1,13 +1,24 @@
 """The values that an update writes are validated as their fields, as the usual PATCH routes need."""
 
+import re
 from dataclasses import replace
 from datetime import date
 from fractions import Fraction
 from pathlib import Path
+from types import GenericAlias
 from typing import Annotated, Any, NamedTuple
 
 import pytest
-from pydantic import AfterValidator, BaseModel, Field, ValidationInfo, computed_field, create_model, model_validator
+from pydantic import (
+    AfterValidator,
+    BaseModel,
+    Field,
+    NameEmail,
+    ValidationInfo,
+    computed_field,
+    create_model,
+    model_validator,
+)
 from pydantic.alias_generators import to_camel
 
 import zkv
@@ -150,3 +161,28 @@ def test_validation_hides_no_changed_class_and_keeps_a_serialized_value() -> Non
         things.insert_one(model(place=Path("a"), share=1))
     things.update_one({}, {"$set": {"share": "1/3"}})
     assert things.find_one().share == Fraction(1, 3)
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        (NameEmail("Ann", "ann@example.com"), NameEmail("Bo", "bo@example.com")),
+        (Fraction(1, 2), Fraction(1, 3)),
+        (re.compile("^a"), re.compile("(?i)b")),
+    ],
+)
+def test_value_that_is_stored_as_text_is_inserted_set_and_pushed(first: Any, second: Any) -> None:
+    model: Any = create_model("Thing", one=type(first), many=GenericAlias(list, type(first)))
+    things = holding(model, {"one": getattr(first, "pattern", str(first)), "many": []})
+    things.insert_one(model(one=first, many=[]))
+    things.update_many({}, {"$set": {"one": second}, "$push": {"many": first}})
+    assert things.find().to_list() == [model(one=second, many=[first])] * 2
+
+
+def test_pattern_is_compared_as_a_value_and_loses_no_flags() -> None:
+    model: Any = create_model("Rule", pattern=re.Pattern)
+    rules = holding(model, {"pattern": "^a"}, {"pattern": "ab"})
+    for wanted in (re.compile("^a"), "^a"):
+        assert rules.find({"pattern": wanted}).to_list() == [model(pattern="^a")]
+    with pytest.raises(zkv.CodecError, match="lacks its flags"):
+        rules.update_one({}, {"$set": {"pattern": re.compile("a", re.IGNORECASE)}})

@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import lru_cache, partial
 from importlib import import_module
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
@@ -12,6 +13,7 @@ import msgspec
 
 from zkv.client.models.libraries import CoreSchema, schema_of
 from zkv.client.models.shapes import Refused, fields_in, is_pydantic
+from zkv.core.client.codecs.diagnosis import changed_part
 from zkv.core.client.codecs.extra_items import add_extra_items
 from zkv.core.client.codecs.types import require_new_pydantic
 from zkv.core.client.codecs.validation import (
@@ -77,8 +79,19 @@ def _pydantic_builder(kind: Any) -> Callable[[Any], Any]:
 @lru_cache(1_024)
 def field_validator(kind: Any, path: str) -> Callable[[Any], Any] | None:
     """Return the function with which a pydantic model validates the values at a path on their own, if it has one."""
-    validator = schema_of(kind).validator_at(path) if is_pydantic(kind) else None
+    found = schema_of(kind).schema_at(path) if is_pydantic(kind) else None
+    validator = found and import_module("pydantic_core").SchemaValidator(*found)
     return validator and partial(validator.validate_python, by_name=any(schema_of(kind).fields_by_name()) or None)
+
+
+def serialized_at(kind: Any, path: str, value: Any) -> Any:
+    """Return what a pydantic model writes in JSON for a value at a path, if it reads that back. Else return `value`."""
+    with suppress(Exception):  # any error of a serializer or a validator
+        if (validate := field_validator(kind, path)) is not None:
+            serializer = import_module("pydantic_core").SchemaSerializer(*schema_of(kind).schema_at(path))
+            plain = serializer.to_python(value, mode="json", by_alias=False, round_trip=True, warnings=False)
+            return value if changed_part(value, validate(plain)) else plain
+    return value
 
 
 def _require_loadable(model: Any) -> None:

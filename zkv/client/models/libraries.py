@@ -94,8 +94,8 @@ class ModelSchema(CoreSchema):
         found = self._fields.get(name)
         return FieldSchema(list(self._within(found, set())) if found else [], self.config)
 
-    def validator_at(self, path: str) -> Any:
-        """Return the validator of the values at a path, or None if their result can depend on more than the value."""
+    def schema_at(self, path: str) -> tuple[Schema, Schema] | None:
+        """Return the schema and configuration at a path, or None if a result can depend on more than the value."""
         node, config, names = self._top, self.config, path.split(".")
         while names:
             config, parts = node.get("config", config), list(self._parts(node))
@@ -108,8 +108,7 @@ class ModelSchema(CoreSchema):
         functions = [one["function"] for one, _ in self._within(node, set()) if one["type"].startswith("function")]
         if any(one["type"] == "with-info" and not _is_of(one["function"], "pydantic") for one in functions):
             return None
-        whole = {"type": "definitions", "schema": node, "definitions": list(self._definitions.values())}
-        return import_module("pydantic_core").SchemaValidator(whole, config)
+        return {"type": "definitions", "schema": node, "definitions": list(self._definitions.values())}, config
 
     def _within(self, node: Schema, seen: set[int]) -> Iterator[tuple[Schema, bool]]:
         """Yield each node, and whether it has no parts. A nested model of pydantic answers for itself."""

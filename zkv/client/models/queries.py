@@ -1,17 +1,19 @@
 """Translates filters, updates and sort orders from the names and values of a model to those of its documents."""
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Annotated, Any, Final
 
 import msgspec
 from bson import Regex
 
+from zkv.client.models.building import serialized_at
 from zkv.client.models.filter_values import ARRAYS, UNCHECKED, can_be_array, can_be_none, readings
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import ANY, Refused, Shape, is_model
 from zkv.client.models.stored_tests import LOGICAL
-from zkv.client.models.values import WITH_ZONE, StoredSet, Values, WrittenValues
+from zkv.client.models.values import WITH_ZONE, NoBsonType, StoredSet, Values, WrittenValues
 from zkv.documents.methods import IndexKeys, Spec, sort_fields
 from zkv.documents.store.layout.bson_codec import Document
 
@@ -227,10 +229,11 @@ class Translation:
         return modifiers
 
     def _validated(self, value: Any, shape: Shape, path: str) -> Any:
-        try:
+        with suppress(Refused):  # the given value can be the stored form of one that BSON lacks
             return self._written.store(self._mapping.validated(value, shape, path), shape, path)
-        except Refused:  # the given value can be the stored form of one that BSON lacks
+        with suppress(NoBsonType):
             return self._written.store(value, shape, path)
+        return self._written.store(serialized_at(self._mapping.model, path, value), shape, path)
 
     def _expression(self, expression: Any) -> Any:
         if type(expression) is str and expression.startswith("$$"):

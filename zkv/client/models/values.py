@@ -55,7 +55,7 @@ class StoredSet(list[Any]):
     """The sorted items of a set. `$addToSet` can give the stored array another order."""
 
 
-class _NoBsonType(Refused):
+class NoBsonType(Refused):
     """A value has a class that only its model can serialize."""
 
 
@@ -119,7 +119,11 @@ class Values:
     def _store_set(self, value: Any, shape: Shape, place: str) -> StoredSet:
         return StoredSet(sorted((self.store(one, shape.items, place) for one in value), key=sort_key))
 
-    def _store_other(self, value: Any, _: Shape, place: str) -> Any:
+    def _store_other(self, value: Any, shape: Shape, place: str) -> Any:
+        if type(value) is shape.only is re.Pattern:  # pydantic reads it from its text
+            if re.compile(value.pattern) != value:
+                raise Refused(f"the text of {place} lacks its flags", "write them into the pattern, as in `(?i)`")
+            return value.pattern
         if hasattr(value, "get_secret_value"):
             return self.store(value.get_secret_value(), ANY, place)
         return _store_scalar(value, place)
@@ -156,7 +160,7 @@ class Values:
                 inner = f"{place}.{field.name}"
                 try:
                     stored[field.stored] = self.store(value, field.shape, inner)
-                except _NoBsonType as refused:
+                except NoBsonType as refused:
                     stored[field.stored] = self.store(_serialized(model, field.name, refused), field.shape, inner)
         return stored
 
@@ -299,7 +303,7 @@ def _store_scalar(value: Any, place: str) -> Any:
     if isinstance(value, (time, *STORED_AS_TEXT)) or is_url(type(value)):
         return str(value)
     advice = "give a pydantic field a serializer and a validator, and use the serialized value in queries"
-    raise _NoBsonType(f"BSON has no type for {place} ({type(value).__name__})", advice)
+    raise NoBsonType(f"BSON has no type for {place} ({type(value).__name__})", advice)
 
 
 def _store_decimal(value: Decimal, place: str) -> Decimal128:

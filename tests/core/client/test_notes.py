@@ -83,6 +83,32 @@ def test_usual_type_returns_as_itself_under_any(one: object) -> None:
     assert type(returned(Event, Event(detail=one)).detail) is type(one)
 
 
+@pytest.mark.parametrize("number", [inf, -inf, nan])
+def test_float_of_a_pydantic_model_need_not_be_finite(number: float) -> None:
+    class Limits(BaseModel):
+        most: float | None
+        each: list[float] = []
+        at: datetime = EVE
+        detail: Any = None
+
+    codec = ValueCodec[object]("t", Limits)
+    for value in (Limits(most=number), Limits(most=None, each=[1, number], detail=[number, "NaN", ObjectId()])):
+        data = codec.encode("k", value, keeps_unset=True)
+        assert isinstance(data, Noted)
+        read: Any = codec.decode("k", data.form_for(AFTER))
+        assert (repr(read), read.model_fields_set) == (repr(value), value.model_fields_set)
+        with pytest.raises(CodecError, match="infinity or NaN in this Limits until the upgrade"):
+            data.form_for(BEFORE)
+
+
+def test_infinity_that_would_return_as_text_is_refused() -> None:
+    class Limit(BaseModel):
+        most: float | str
+
+    with pytest.raises(CodecError, match=r"value.most \(float inf\) as str"):
+        returned(Limit, Limit(most=inf))
+
+
 def test_bytes_return_as_themselves_under_any() -> None:
     assert returned("json", {"digest": b"\xff"}) == {"digest": b"\xff"}
 

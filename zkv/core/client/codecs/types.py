@@ -55,17 +55,20 @@ def require_new_pydantic() -> None:
         raise InvalidRequest(what, advice="add `pydantic>=2.11` to your requirements, and install it")
 
 
-def json_functions(kind: Any) -> Functions:
-    """Return the conversions of a type to JSON and back. Raises TypeError or NameError if there are none."""
+def json_functions(kind: Any, *, names_floats: bool = False) -> Functions:
+    """Return the conversions of a type to JSON and back. Raises TypeError or NameError if there are none.
+
+    With `names_floats`, pydantic writes infinity and NaN as texts, and not as null.
+    """
     parts = list(reachable(kind, _inner_types))
     if needs_pydantic(kind):
-        return _pydantic_functions(kind, parts)
+        return _pydantic_functions(kind, parts, names_floats)
     try:
         return _msgspec_functions(kind)
     except TypeError:
         if not any(hasattr(part, "__pydantic_validator__") for part in parts):
             raise
-    return _pydantic_functions(kind, parts)  # a pydantic dataclass with a field that only pydantic knows
+    return _pydantic_functions(kind, parts, names_floats)  # a pydantic dataclass with a field that only pydantic knows
 
 
 def _msgspec_functions(kind: Any) -> Functions:
@@ -112,7 +115,7 @@ def _has_hook(kind: object) -> bool:
     return is_object_id(kind) or (isinstance(kind, type) and issubclass(kind, str))
 
 
-def _pydantic_functions(kind: Any, parts: list[object]) -> Functions:
+def _pydantic_functions(kind: Any, parts: list[object], names_floats: bool) -> Functions:
     """Fields are stored under their names, because a field's aliases for writing and reading can differ."""
     require_new_pydantic()
     pydantic = import_module("pydantic")
@@ -124,6 +127,12 @@ def _pydantic_functions(kind: Any, parts: list[object]) -> Functions:
     except pydantic.PydanticUserError as error:
         raise TypeError(error.message) from error
 
+    def dump_with_names(value: object, **options: Any) -> Any:
+        plain = adapter.dump_python(value, mode="json", **options)
+        return import_module("pydantic_core").to_json(plain, inf_nan_mode="strings")
+
+    dump = dump_with_names if names_floats else adapter.dump_json
+
     def encode(value: object) -> bytes:
         ids = []
 
@@ -131,7 +140,7 @@ def _pydantic_functions(kind: Any, parts: list[object]) -> Functions:
             ids.append(unknown)
             return {"$oid": as_text(unknown)}
 
-        data: bytes = adapter.dump_json(value, by_alias=False, round_trip=True, warnings=False, fallback=convert)
+        data: bytes = dump(value, by_alias=False, round_trip=True, warnings=False, fallback=convert)
         return data.replace(b'{"$oid":', ID_MARK) if ids else data
 
     def decode(data: bytes) -> Any:

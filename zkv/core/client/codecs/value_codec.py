@@ -4,8 +4,9 @@ The built-in codecs return a value as it was given, if necessary by its `notes`,
 """
 
 from collections.abc import Callable
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from inspect import Parameter
+from math import isfinite
 from types import UnionType
 from typing import Any, Final, Literal, Protocol, TypeAlias, runtime_checkable
 
@@ -15,8 +16,10 @@ from zkv.core.client.codecs.diagnosis import ENCODING_ERRORS, changed_part, kind
 from zkv.core.client.codecs.hooks import as_extension, from_extension
 from zkv.core.client.codecs.noted_values import END, Noted, joined, split
 from zkv.core.client.codecs.notes import Losses, admits_any, restored
+from zkv.core.client.codecs.object_state import parts_of
 from zkv.core.client.codecs.shortcuts import Comparison
 from zkv.core.client.codecs.types import is_type, json_functions
+from zkv.core.client.codecs.validation import reachable
 from zkv.errors import CodecError, InvalidRequest
 
 
@@ -114,13 +117,36 @@ def _functions(codec: AnyCodec) -> _Functions:
 
 
 def _of_type(kind: object) -> _Functions:
-    return _checked("JSON", *json_functions(kind), is_open=admits_any(kind))
+    is_open = admits_any(kind)
+
+    @cache
+    def with_names() -> _Functions:
+        return _checked("JSON", *json_functions(kind, names_floats=True), is_open=is_open)
+
+    def encode_with_names(value: object, keeps_unset: bool) -> bytes:
+        plain, notes = split(with_names()[0](value, keeps_unset))
+        old = CodecError(f"JSON cannot hold the infinity or NaN in this {kind_of(value)}")
+        return Noted.of(joined(plain, notes or b"{}"), old)
+
+    return _checked("JSON", *json_functions(kind), is_open=is_open, if_not_finite=encode_with_names)
+
+
+def _is_finite(value: object) -> bool:
+    parts = reachable(value, lambda one: [part for _, part in parts_of(one)])
+    return all(isfinite(one) for one in parts if isinstance(one, float))
 
 
 _of_class: Final[Callable[[Any], _Functions]] = lru_cache(256)(_of_type)  # some programs make a handle for each call
 
 
-def _checked(name: str, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any], *, is_open: bool) -> _Functions:
+def _checked(
+    name: str,
+    encode: Callable[[Any], bytes],
+    decode: Callable[[bytes], Any],
+    *,
+    is_open: bool,
+    if_not_finite: Callable[[Any, bool], bytes] | None = None,
+) -> _Functions:
     def encode_exactly(value: object, keeps_unset: bool) -> bytes:
         try:
             data = encode(value)
@@ -135,7 +161,11 @@ def _checked(name: str, encode: Callable[[Any], bytes], decode: Callable[[bytes]
             if _IS_EXACT[keeps_unset](value, decoded):
                 return data
             return with_notes(value, data, decoded, keeps_unset)
-        except msgspec.ValidationError as error:
+        except (msgspec.ValidationError, _Refused) as error:
+            if if_not_finite is not None and not _is_finite(value):
+                return if_not_finite(value, keeps_unset)
+            if isinstance(error, _Refused):
+                raise
             raise _Refused(f"this {kind_of(value)} could not be read back: {error}") from error
 
     def with_notes(value: object, data: bytes, decoded: object, keeps_unset: bool) -> bytes:

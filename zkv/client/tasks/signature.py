@@ -79,7 +79,7 @@ class _Part:
             data = self._codec.encode(b"", value, keeps_unset=keeps_unset)
         except CodecError as error:
             what = f"{self._name} cannot be stored: {error.__cause__}"
-            advice = "give it a value of its annotated type"
+            advice = "give it a value of its annotated type that JSON returns unchanged, or pass the fields themselves"
             if any(
                 hasattr(one, "get_secret_value") for one in reachable(value, lambda one: dict(parts_of(one)).values())
             ):

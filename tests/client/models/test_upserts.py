@@ -2,7 +2,7 @@
 
 from dataclasses import asdict, dataclass
 from typing import Any
-from uuid import UUID
+from uuid import UUID, uuid4
 
 import pytest
 from bson import ObjectId
@@ -60,6 +60,25 @@ def test_min_and_max_begin_with_their_operand_and_the_filter_comes_before_a_defa
     accounts.update_one({"id": 3, "credits": 9}, {"$inc": {"credits": 1}}, upsert=True)
     assert [one.credits for one in accounts.find(sort="id")] == [7, 9, 10]
     assert accounts.find_one({"id": 1}).usage == Usage(calls=21, fastest=0.5)
+
+
+@pytest.mark.parametrize("operator", ["$set", "$inc", "$max"])
+def test_nested_model_that_an_operator_begins_gets_its_other_defaults(operator: str) -> None:
+    part: Any = create_model("Part", __base__=Usage, id=(UUID, Field(default_factory=uuid4)))
+    things = opened(create_model("Thing", one=(part | None, None), named=(dict[str, part], {})))
+    new = things.find_one_and_update(
+        {}, {operator: {"one.calls": 1, "named.a.calls": 1}}, upsert=True, return_document=True
+    )
+    assert new == things.find_one({})
+    assert [(one.calls, one.plan) for one in (new.one, new.named["a"])] == [
+        (11 if operator == "$inc" else 1, "free")
+    ] * 2
+    assert new.one.id != new.named["a"].id
+
+
+def test_upsert_adds_nothing_to_an_object_that_its_filter_compares() -> None:
+    with pytest.raises(zkv.DocumentError, match="another value"):
+        opened(Account).update_one({"id": 1, "trial": {"calls": 1}}, {"$set": {"trial.plan": "a"}}, upsert=True)
 
 
 def test_default_that_needs_other_fields_is_not_taken_for_zero() -> None:

@@ -445,9 +445,8 @@ class _FormUpdate(NamedTuple):
             first = self.spec[operator][".".join(path)] if operator in ("$min", "$max") and not is_given else None
             start = _with_default(mapping, start, mapping.shape, path[:-1] if is_given else path, first)
         new = self.usual.apply(start, environment, is_insert=True)
-        named = {*new, *(path[0] for _, path in operators)}
-        rest = [one for one in mapping.fields if one.default and one.stored not in named]
-        new = new | {one.stored: mapping.default(one) for one in rest}
+        paths = [path[:1] if path[0] in given else path for _, path in operators]  # a filter can need an exact object
+        new = _completed(mapping, new, mapping.shape, paths, mapping.fields)
         id = new.pop("_id", None)
         if id is None and mapping.id is not None and mapping.id.shape.allows_none:
             id = mapping.new_id()
@@ -482,6 +481,23 @@ def _with_default(mapping: ModelMapping[Any], stored: Any, shape: Shape, path: S
     inner = fields[0].shape if fields else shape.entries
     new = _with_default(mapping, {} if value is None and path[1:] else value, inner, path[1:], first)
     return stored if value is None and new in (None, {}) else stored | {name: new}
+
+
+def _completed(
+    mapping: ModelMapping[Any], new: Any, shape: Shape, paths: list[list[str]], fields: Sequence[Field]
+) -> Document:
+    """Add the defaults of the fields that no path names, also in each nested model that the operators have begun."""
+    named = {*new, *(path[0] for path in paths)}
+    done: Document = new | {
+        one.stored: mapping.default(one) for one in fields if one.default and one.stored not in named
+    }
+    for name in {path[0] for path in paths if path[1:] and isinstance(new.get(path[0]), dict)}:
+        inner = next((one.shape for one in fields if one.stored == name), shape.entries)
+        own = fields_in(inner.models[0]) if len(inner.models) == len(inner.options) == 1 else []
+        done[name] = _completed(
+            mapping, new[name], inner, [one[1:] for one in paths if one[1:] and one[0] == name], own
+        )
+    return done
 
 
 def _has_path(value: Any, path: Sequence[str]) -> bool:

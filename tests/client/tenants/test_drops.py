@@ -83,3 +83,23 @@ def test_a_drop_can_be_larger_than_a_log_entry(app: zkv.App) -> None:
     assert app.tenants.drop("a")
     data = apps.app_prefix(tenants.partition_of("billing", "a")) + tenants.DATA
     assert list(app.client.scan(prefix=data, table=apps.TABLE)) == []
+
+
+@pytest.mark.parametrize("has_collection", [False, True])
+@pytest.mark.parametrize("filter", [{"_id": {"$gte": 7}}, {"_id": 7}, {"n": 7}])
+def test_first_write_to_a_new_tenant_of_the_same_name_can_match_nothing(
+    app: zkv.App, filter: dict, *, has_collection: bool
+) -> None:
+    invoices = app.collection("invoices", per_tenant=True)
+    for write in (lambda: invoices.delete_one(filter)[0], lambda: invoices.update_one(filter, {"$set": {"n": 2}})[0]):
+        with app.tenant("a"):
+            invoices.insert_one({"_id": 1})
+            assert write() == 0
+        other = zkv.App("billing", timeout_s=30)
+        other.tenants.drop("a")
+        other.tenants.create("a")
+        with other.tenant("a"):
+            other.collection("invoices" if has_collection else "other", per_tenant=True).insert_one({"_id": 2})
+        other.client.close()
+        with app.tenant("a"):
+            assert write() == 0

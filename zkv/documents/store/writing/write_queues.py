@@ -273,8 +273,10 @@ class _Runner:
             outcomes, changes = self._compute(writes, matches)
         if not outcomes:  # only the first write's own query can decide
             raise self._with_fewer(1)
-        if not changes and any(isinstance(outcome, DocumentError) for outcome in outcomes):
-            yield from confirm(collection)
+        if not changes:  # no commit checks the collection, and the search can have found a newer one of its name
+            is_known = self._state.catalogue.known(self._namespace) is collection
+            if not is_known or any(isinstance(outcome, DocumentError) for outcome in outcomes):
+                yield from confirm(collection)
         return outcomes, changes
 
     def _compute(self, writes: list[PendingWrite], documents: Documents) -> Computed:

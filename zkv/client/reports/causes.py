@@ -17,11 +17,12 @@ _OVERFLOW: Final = re.compile(
     r'Overflow in (HUGEINT|\w+ of DECIMAL)|Needed scale|cast value [-\d.]+ to DECIMAL|"[-\d.]+" to type DECIMAL'
 )
 _REFUSED: Final = re.compile(r"would round a decimal|digits beside the other values|would take a NaN")
+_UNLIKE_JSON: Final = re.compile("would group JSON")
 
 
 def may_be_too_wide(error: Exception, needs: Sequence[Need], tables: Mapping[str, StoredTable]) -> list[str]:
     """List the tables in which a value that is gone can be the reason for this error."""
-    if not _OVERFLOW.search(str(error)) and not _REFUSED.search(str(error)):
+    if not any(one.search(str(error)) for one in (_OVERFLOW, _REFUSED, _UNLIKE_JSON)):
         return []
     return [name for name in (one.table.name for one in needs) if name in tables and tables[name].has_deleted]
 

@@ -38,12 +38,12 @@ class Misfit(Exception):
 class ColumnType(NamedTuple):
     """`convert` takes a stored value other than None, and widens the column's digits to it. It raises Misfit.
 
-    `numbers` and `times` have the path and the kind of each decimal, float and datetime within the type.
+    `numbers` and `times` have the path and the kind of each decimal, float, JSON and datetime within the type.
     """
 
     template: str
     convert: Convert
-    numbers: tuple[tuple[Path, Literal["decimal", "float"]], ...] = ()
+    numbers: tuple[tuple[Path, Literal["decimal", "float", "json"]], ...] = ()
     times: tuple[tuple[Path, Literal["utc", "naive"]], ...] = ()
 
     def sql(self, digits: Digits) -> str:
@@ -88,7 +88,12 @@ def columns_of(fields: Mapping[str, tuple[str, Shape]], values: Values, outer: t
 
 def json_type(shape: Shape, values: Values) -> ColumnType:
     """Return the type that holds any value."""
-    return ColumnType("JSON", lambda stored, _: as_json(stored, shape, values))
+
+    def convert(stored: Any, digits: Digits) -> Any:
+        digits.forms.add(value := as_json(stored, shape, values))
+        return value
+
+    return ColumnType("JSON", convert, numbers=(((), "json"),))
 
 
 def _type_of(shape: Shape, values: Values, outer: tuple[Shape, ...]) -> ColumnType:

@@ -4,7 +4,17 @@ from typing import Final
 
 from zkv.client.reports.casts import FLOATS, INTEGERS, Casts
 from zkv.client.reports.decimals import ColumnDigits, FieldDigits
-from zkv.client.reports.expressions import COLUMN, Expressions, constants, is_cast, name_of, scalars, type_of
+from zkv.client.reports.expressions import (
+    COLUMN,
+    Expressions,
+    constants,
+    has_json,
+    is_cast,
+    name_of,
+    scalars,
+    selects,
+    type_of,
+)
 from zkv.client.reports.plans import Node
 from zkv.errors import InvalidRequest
 
@@ -79,7 +89,8 @@ def _require_no_nan(plan: Expressions, digits: ColumnDigits, ordered: list[Node]
     """For DuckDB, NaN is the greatest float. A query that asks `isnan` of a column decides about that itself."""
 
     def nans(expression: Node) -> set[FieldDigits]:
-        columns = [(node, path) for node, path in plan.trace(expression, _has_floats) if node["type"] == COLUMN]
+        traced = plan.trace(expression, _can_pass_a_nan) if _has_floats(expression) else ()
+        columns = [(node, path) for node, path in traced if node["type"] == COLUMN]
         return {
             one for node, path in columns for one in digits.within(node["table"], node["name"], path) if one.has_nan
         }
@@ -95,13 +106,19 @@ def _require_no_nan(plan: Expressions, digits: ColumnDigits, ordered: list[Node]
     if found := set().union(*map(nans, [*ordered, *greater.values()])).difference(*map(nans, tests)):
         name = min(found).name
         what = f"DuckDB would take a NaN of `{name}` for the greatest number"
-        raise InvalidRequest(what, advice=f"leave it out with `WHERE NOT isnan({name})`, or store None instead")
+        advice = f"leave it out with `WHERE NOT isnan({name}::DOUBLE)`, or store None instead"
+        raise InvalidRequest(what, advice=advice)
 
 
 def _greater_and_less(node: Node) -> list[Node]:
     if node["type"].startswith("COMPARE_GREATERTHAN"):
         return list(node["children"])
     return node["children"][::-1] if node["type"].startswith("COMPARE_LESSTHAN") else []
+
+
+def _can_pass_a_nan(node: Node) -> bool:
+    """JSON has a NaN as a text, which a cast makes a float again."""
+    return _has_floats(node) or has_json(node) or selects(node)
 
 
 def _has_floats(node: Node) -> bool:

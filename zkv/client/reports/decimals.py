@@ -4,6 +4,7 @@ from collections import defaultdict
 from decimal import Decimal
 from typing import Final, NamedTuple
 
+from zkv.client.reports.json_forms import JsonForms
 from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
 
 # A type has room for each BIGINT. Its products then do not overflow early, and can still be joined with it exactly.
@@ -14,14 +15,15 @@ _USUAL_SCALE: Final = 9  # up to here, trailing zeros count, so that 1.50 stays 
 class Digits:
     """The most digits that some decimals have before the point (`whole`), and after it (`scale`).
 
-    Floats record only `has_nan`. Each of the `fields` of a struct has digits of its own.
+    Floats record only `has_nan`, and JSON its `forms`. Each of the `fields` of a struct has digits of its own.
     """
 
-    __slots__ = ("fields", "has_nan", "scale", "whole")
+    __slots__ = ("fields", "forms", "has_nan", "scale", "whole")
 
     def __init__(self) -> None:
         self.whole, self.scale, self.has_nan = 1, 0, False
         self.fields: dict[str, Digits] = defaultdict(Digits)
+        self.forms = JsonForms()
 
     def at(self, path: tuple[str, ...]) -> "Digits":
         """Return the digits of a field."""

@@ -3,6 +3,7 @@
 A reference names a column of the operator below by its position. So `Expressions` lists the columns of each operator.
 """
 
+import re
 from collections.abc import Callable, Iterator
 from functools import cached_property
 from itertools import combinations
@@ -10,7 +11,7 @@ from typing import Any, Final
 
 from zkv.client.reports.plans import Node, nodes
 
-Path = tuple[str, ...]  # the names of the fields of structs, in lower case; a list or map adds nothing
+Path = tuple[str, ...]  # the names of the fields of structs and JSON, in lower case; a list or map adds nothing
 COLUMN: Final = "COLUMN"  # the type of a node that stands for a column of a table
 _REFERENCES: Final = ("BOUND_REF", "BOUND_COLUMN_REF")
 _SET_OPERATIONS: Final = ("LOGICAL_UNION", "LOGICAL_EXCEPT", "LOGICAL_INTERSECT")
@@ -18,6 +19,9 @@ _TABLE_INDEXES: Final = {"LOGICAL_WINDOW": "window_index", "LOGICAL_UNNEST": "un
 _SELECTIONS: Final = frozenset(
     (*_REFERENCES, "BOUND_UNNEST", "struct_extract", "array_extract", "list_extract", "map_extract_value", "->>")
 ) | {"json_extract_string", "ONE_OF"}
+_JSON_STEPS: Final = ("->", "->>", "json_extract", "json_extract_string", "json_extract_path", "json_extract_path_text")
+_JSON_NAME: Final = re.compile(r'\.(?:"([^"]*)"|([^.\[]+))')
+_JSON_LEVELS_MAX: Final = 6  # a recursive query would lengthen a path without end
 _COMPARING: Final = frozenset(
     ("contains", "list_contains", "list_has", "list_position", "list_has_any", "list_has_all", "greatest", "least")
 ) | {"array_contains", "array_has", "array_position", "list_indexof", "&&", "@>", "<@"}
@@ -44,6 +48,11 @@ def scalars(kind: Node) -> list[str]:
     return [info.get("alias") or id for info, id in named if "child_type" not in info and "child_types" not in info]
 
 
+def has_json(expression: Node) -> bool:
+    """Whether an expression is JSON, or has some within it."""
+    return "JSON" in scalars(type_of(expression))
+
+
 def is_cast(node: Node) -> bool:
     """Whether this is a cast, which the query or DuckDB has asked for."""
     return node.get("type") == "OPERATOR_CAST"
@@ -63,12 +72,16 @@ def constants(expression: Node) -> list[Any]:
 
 
 class Expressions:
-    """The expressions of a plan. `outputs` has the one of each column of the result."""
+    """The expressions of a plan. `outputs` has the one of each column of the result.
+
+    `matched_rows` has, for each EXCEPT and INTERSECT, the expressions of each column.
+    """
 
     def __init__(self, plan: Any) -> None:
         self._sources: dict[int, Node] = {}  # by the `id` of a reference
         self._tables: dict[int, list[Node]] = {}  # the columns by the index of their operator
         self._conditions: list[Node] = []
+        self.matched_rows: list[list[list[Node]]] = []
         self.outputs = self._columns(plan[0])
         self.nodes = [*nodes(plan), *self._conditions]
         self.calls = [node for node in self.nodes if "expression_class" in node and node.get("children")]
@@ -124,6 +137,8 @@ class Expressions:
             children = children[:1] if name.endswith("filter") else bodies
         elif name in ("struct_extract", "array_extract") and type_of(children[0])["id"] == "STRUCT":
             return [(children[0], (*(str(one).lower() for one in constants(children[1])), *path))]
+        elif name in _JSON_STEPS:
+            return [(children[0], _json_path(children[1], path))]
         elif name == "struct_pack" and path:
             fields = zip(type_of(node)["type_info"]["child_types"], children, strict=True)
             return [(one, path[1:]) for field, one in fields if field["first"].lower() == path[0]] or [(node, ())]
@@ -168,6 +183,7 @@ class Expressions:
         if kind in _SET_OPERATIONS:
             columns = [list(one) for one in zip(*below, strict=False)]
             if kind != "LOGICAL_UNION":
+                self.matched_rows.append(columns)
                 self._conditions += [_comparison("COMPARE_NOT_DISTINCT_FROM", one) for one in columns]
             return list(map(_one_of, columns))
         if kind == "LOGICAL_EXPRESSION_GET":
@@ -216,6 +232,18 @@ class Expressions:
 def selects(node: Node) -> bool:
     """Whether a node passes on a value unchanged, or a part of one."""
     return name_of(node) in _SELECTIONS
+
+
+def _json_path(step: Node, path: Path) -> Path:
+    """Put the names of a step such as 'a' or '$.a[0].b' before a path. Any other step stands for the whole value."""
+    texts = constants(uncast(step))
+    if len(texts) != 1:
+        return ()
+    if not isinstance(texts[0], str):
+        return path
+    text = texts[0].lower()
+    names = [quoted or plain for quoted, plain in _JSON_NAME.findall(text)] if text.startswith("$") else [text]
+    return () if "*" in text or text.startswith("/") else (*names, *path)[:_JSON_LEVELS_MAX]
 
 
 def _one_of(columns: list[Node], kind: Node | None = None) -> Node:

@@ -22,7 +22,7 @@ _AS_STORED: Final = frozenset((NoneType, str, bool, int))
 
 
 def as_json(stored: Any, shape: Shape, values: Values) -> Any:
-    """Return the value with the names of Python, without secrets, and with only the classes that JSON has."""
+    """Return the value with the names of Python, without secrets, and with only classes that the encoder knows."""
     kind = type(stored)
     if kind in _AS_STORED:
         return stored
@@ -71,7 +71,7 @@ def _scalar(stored: Any) -> Any:
     if isinstance(stored, Int64):
         return int(stored)
     if isinstance(stored, Decimal128):
-        return str(as_decimal(stored))
+        return as_decimal(stored)  # the encoder writes it as a text
     if isinstance(stored, ObjectId):
         return str(stored)
     if isinstance(stored, Binary) and stored.subtype == UUID_SUBTYPE and len(stored) == 16:

@@ -12,6 +12,7 @@ from zkv.client.reports.copies import Copy
 from zkv.client.reports.deadlines import Deadline, Ended
 from zkv.client.reports.generated_values import too_large
 from zkv.client.reports.instances import Instance, duckdb
+from zkv.client.reports.json_groups import require_like_forms
 from zkv.client.reports.pool import MEMORY_VARIABLE, pool_of_process
 from zkv.client.reports.requests import ReportRequest, Surroundings
 from zkv.client.reports.results import Query
@@ -97,6 +98,7 @@ class CheckedReport:
             self._bind(copy, self._refresh(around, copy))
         digits = digits_of(plan.needs, copy.tables)
         typed = self._catalogue.typed(self._check(around.deadline), plan, digits)
+        require_like_forms(typed.json_groups, copy.tables)
         with self._pool.working(copy, around.deadline):
             copy.show(plan.needs, typed.digits)
             copy.instance.bound_sizes(plan.bounds)

@@ -17,6 +17,7 @@ from zkv.client.reports.columns import Column, Misfit, quoted
 from zkv.client.reports.decimals import ColumnDigits, Digits, FieldDigits
 from zkv.client.reports.deleted_rows import SIZE, DeletedRows
 from zkv.client.reports.instances import duckdb
+from zkv.client.reports.json_forms import Form
 from zkv.client.reports.row_scales import RowScales
 from zkv.client.reports.tables import TENANT, Need
 from zkv.documents.scalars.types import shown
@@ -73,6 +74,15 @@ class StoredTable:
                 own = self.digits[column.name].at(path)
                 if kind == "decimal" or own.has_nan:
                     yield FieldDigits(self.need.table.name, column.name, path, own.whole, own.scale, own.has_nan)
+                for inner in sorted(own.forms.nans):
+                    yield FieldDigits(self.need.table.name, column.name, path + inner, own.whole, own.scale, True)
+
+    def json_forms(self, name: str, path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], set[Form]]]:
+        """Yield the forms of the JSON at and below a path of a column, each with the rest of its path."""
+        for start in [own for one in self.need.used if one.name == name for own, _ in one.type.numbers]:
+            if start[: len(path)] == path[: len(start)]:
+                within = self.digits[name].at(start).forms.within(path[len(start) :])
+                yield from ((start[len(path) :] + rest, forms) for rest, forms in within.items())
 
     def forget(self, parts: Sequence[Part]) -> None:
         """Delete the rows of these parts."""

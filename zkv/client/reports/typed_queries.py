@@ -9,6 +9,7 @@ from zkv.client.reports.casts import Casts, scales_of_literals
 from zkv.client.reports.comparisons import require_comparable
 from zkv.client.reports.decimals import ColumnDigits
 from zkv.client.reports.expressions import Expressions
+from zkv.client.reports.json_groups import Source, json_groups
 from zkv.client.reports.medians import require_no_rounded_medians, rounded_medians, with_float_medians
 from zkv.client.reports.parameters import Parameters, with_cut_times, with_marked_times
 from zkv.client.reports.plans import Binder, Node, bound
@@ -33,6 +34,7 @@ class TypedQuery(NamedTuple):
     digits: ColumnDigits
     naive_places: frozenset[Place]
     cuts_times: bool
+    json_groups: list[frozenset[Source]]
 
     def on(self, connection: "DuckDBPyConnection", parameters: Parameters) -> Query:
         """Return what runs on a copy. If a table cuts datetimes to milliseconds, the values are cut as in a filter."""
@@ -71,6 +73,7 @@ def typed_query(
     casts.require_kept_places()
     casts.require_exact_halves()
     require_comparable(plan, casts, digits, is_summary=any(one.get("show_type") == "SUMMARY" for one in parsed))
+    groups = json_groups(plan, parsed, needs)
     if parameters.has_naive_time or has_other_clocks(parsed, needs):
         with suppress(InvalidRequest), planner(digits) as binder:  # some arguments must be constants
             visible = with_visible_times(Syntax(binder), statement.query, parameters.with_times)
@@ -78,7 +81,7 @@ def typed_query(
     clocks = Clocks(plan, needs)
     clocks.require_fit()
     clocks.require_returned_zones()
-    return TypedQuery(statement, digits, clocks.naive_places(), True in _cut_times(needs))
+    return TypedQuery(statement, digits, clocks.naive_places(), True in _cut_times(needs), groups)
 
 
 def _without_rounding(bind: Callable[[ColumnDigits], _Bound], digits: ColumnDigits, scales: set[int]) -> _Bound:

@@ -83,3 +83,11 @@ def test_nan_in_json_is_not_the_greatest_number(app: zkv.App) -> None:
     with pytest.raises(zkv.InvalidRequest, match=r"isnan\(meta.n::DOUBLE\)"):
         rows(app.sql("SELECT max((meta ->> 'n')::DOUBLE) FROM items"))
     assert only(app.sql("SELECT max((meta ->> 'n')::DOUBLE) FROM items WHERE NOT isnan(meta.n::DOUBLE)")) == 200
+
+
+def test_summary_has_no_bounds_of_json(app: zkv.App) -> None:
+    stored(app, {"n": 9}, {"n": 10})
+    inner = "SUMMARIZE SELECT id, meta['n'] FROM items WHERE id < ?"
+    for query, values in ("SUMMARIZE items", []), (inner, [5]), (f"FROM ({inner})", [5]):
+        found = app.sql(query, values).to_list()
+        assert [(one["min"], one["max"], one["count"]) for one in found] == [("0", "1", 2), (None, None, 2)]

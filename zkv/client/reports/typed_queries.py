@@ -12,9 +12,10 @@ from zkv.client.reports.expressions import Expressions
 from zkv.client.reports.json_groups import Source, json_groups
 from zkv.client.reports.medians import require_no_rounded_medians, rounded_medians, with_float_medians
 from zkv.client.reports.parameters import Parameters, with_cut_times, with_marked_times
-from zkv.client.reports.plans import Binder, Node, bound
+from zkv.client.reports.plans import Binder, Node, bound, nodes
 from zkv.client.reports.results import Query
 from zkv.client.reports.stored_tables import StoredTable
+from zkv.client.reports.summaries import is_summary, without_bounds_of_json
 from zkv.client.reports.syntax_trees import Syntax
 from zkv.client.reports.tables import Need
 from zkv.client.reports.zones import Clocks, Place, has_other_clocks, with_visible_times
@@ -72,7 +73,7 @@ def typed_query(
     casts.require_kept_zones()
     casts.require_kept_places()
     casts.require_exact_halves()
-    require_comparable(plan, casts, digits, is_summary=any(one.get("show_type") == "SUMMARY" for one in parsed))
+    require_comparable(plan, casts, digits, is_summary=any(map(is_summary, parsed)))
     groups = json_groups(plan, parsed, needs)
     if parameters.has_naive_time or has_other_clocks(parsed, needs):
         with suppress(InvalidRequest), planner(digits) as binder:  # some arguments must be constants
@@ -105,6 +106,9 @@ def _bind(planner: Planner, query: str, values: Any, digits: ColumnDigits) -> _B
             query = with_float_medians(binder, query, values)
             parsed, operators = bound(binder, query, values)
             require_no_rounded_medians(operators)
+        if any(map(is_summary, parsed)) and any(one.get("alias") == "JSON" for one in nodes(operators)):
+            query = without_bounds_of_json(Syntax(binder), query)
+            parsed, operators = bound(binder, query, values)
         [statement] = binder.extract_statements(query)
     plan = Expressions(operators)
     return _Bound(statement, digits, parsed, plan, Casts(parsed, plan))

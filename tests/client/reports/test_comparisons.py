@@ -104,7 +104,7 @@ def test_nan_is_not_taken_for_the_greatest_number(app: zkv.App, orders: "zkv.Typ
 
 @pytest.mark.usefixtures("orders")
 def test_each_number_of_places_has_its_own_check(app: zkv.App) -> None:
-    query = "SELECT coalesce(round(sum(total * 0.125), ?), sum(id * 0.01)) FROM orders"
+    query = "SELECT coalesce(round(sum(total * 0.125), ?), sum(id * 0.01)::DECIMAL(38, 2)) FROM orders"
     assert only(app.sql(query, [2])) == Decimal("0.03")
     with pytest.raises(zkv.InvalidRequest, match="would round a decimal"):
         rows(app.sql(query, [3]))

@@ -86,12 +86,56 @@ def test_number_in_the_query_may_have_more_places_than_the_column(app: zkv.App, 
         assert only(app.sql("SELECT count(*) FROM invoices WHERE total > '6.999'")) == len(totals)
 
 
-def test_cast_without_digits_rounds_no_decimal(app: zkv.App) -> None:
+@pytest.mark.parametrize(
+    ("value", "given", "wanted"),
+    [
+        ("(total * 0.921345)::NUMERIC", [], "92.5951725"),
+        ("round((total / 100.006)::NUMERIC, 2)", [], "1.00"),
+        ("round((total / 100)::NUMERIC, 2)", [], "1.01"),
+        ("round(CAST(avg(total + 1234467) OVER () - 0.495 AS DECIMAL), 2)", [], "1234567.01"),
+        ("quantile_disc(total, 0.5::NUMERIC) * ?::NUMERIC", [0.921345], "92.5951725"),
+        ("coalesce((id + 7)::NUMERIC, 0.5)", [], "7"),
+        *(("?::NUMERIC", [one], "0.921345") for one in (0.921345, "0.921345", Decimal("0.921345"))),
+        ("('[0.921345]'::JSON ->> 0)::NUMERIC * ('[\"2\"]'::JSON -> 0)::NUMERIC", [], "1.84269"),
+        ("coalesce(TRY_CAST(state AS NUMERIC), ?::NUMERIC, 1e-5::NUMERIC::NUMERIC)", [None], "0.00001"),
+    ],
+)
+def test_cast_without_digits_keeps_the_places(app: zkv.App, value: str, given: list[Any], wanted: str) -> None:
+    invoices_of(app, a=["100.50"])
+    assert only(app.sql(f"SELECT {value} FROM invoices", given, all_tenants=True)) == Decimal(wanted)
+
+
+def test_cast_without_digits_keeps_names_and_groups(app: zkv.App) -> None:
+    invoices_of(app, a=["0.0625"])
+    query = "SELECT total::TEXT::NUMERIC, sum(id::NUMERIC) FROM invoices i GROUP BY i.total::TEXT::NUMERIC"
+    [found] = app.sql(query, all_tenants=True)
+    assert found == {"CAST(CAST(total AS TEXT) AS DECIMAL)": Decimal("0.0625"), "sum(CAST(id AS DECIMAL))": 0}
+
+
+@pytest.mark.parametrize(
+    "value",
+    ["(total || '00000001')::NUMERIC", "TRY_CAST(total || 'e-9' AS NUMERIC)", "[total / 3]::NUMERIC[]"],
+)
+def test_cast_without_digits_is_refused_where_it_would_round(app: zkv.App, value: str) -> None:
     invoices_of(app, a=["100.25"])
-    with app.tenant("a"):
-        assert only(app.sql("SELECT round(sum(total)::NUMERIC, 1) FROM invoices")) == Decimal("100.3")
-        with pytest.raises(zkv.InvalidRequest, match="without digits keeps 3"):
-            rows(app.sql("SELECT (total * 0.921345)::NUMERIC FROM invoices"))
+    with pytest.raises(zkv.InvalidRequest, match="without digits keeps"):
+        rows(app.sql(f"SELECT {value} FROM invoices", all_tenants=True))
+
+
+def test_sums_with_unlike_places_fit_each_other(app: zkv.App) -> None:
+    invoices_of(app, a=["100.25"])
+    query = """
+        SELECT CASE WHEN sum(total) > 9 THEN sum(total) * 0.95 ELSE sum(i.total) END,
+            least(sum(total), sum(total * 0.19)), coalesce(sum(total * 0.19), sum(total), sum(id) * 0.01)
+        FROM invoices i UNION ALL SELECT sum(total) OVER (), 0, 0 FROM invoices ORDER BY 1
+    """
+    tax = Decimal("19.0475")
+    assert rows(app.sql(query, all_tenants=True)) == [(Decimal("95.2375"), tax, tax), (Decimal("100.25"), 0, 0)]
+    query = "SELECT least((total * id){}, total * 0.19) FROM invoices"
+    with pytest.raises(zkv.InvalidRequest, match=r"DECIMAL\(38, 4\)") as refused:
+        rows(app.sql(query.format(""), all_tenants=True))
+    assert "document" not in str(refused.value)
+    assert only(app.sql(query.format("::DECIMAL(38, 4)"), all_tenants=True)) == 0
 
 
 def test_query_may_round_by_a_cast(app: zkv.App) -> None:
@@ -124,7 +168,13 @@ def test_rounding_of_a_quotient_by_a_power_of_ten_is_refused(app: zkv.App) -> No
         assert fee("round(total * 0.01, 2)") == Decimal("1.01")
         assert fee("(total / 100)::DECIMAL(9, 4)") == Decimal("1.005")
         assert (fee("round(total / ?, 2)", 3), fee("round(id / 100, 2)"), fee("share")) == (33.5, 0, 1.005)
+        assert fee("round(total * (?::NUMERIC * 0.01), 2)", 1.0) == Decimal("1.01")
+        assert fee("round((total * ((id + 1) / 100.0))::NUMERIC, 2)") == Decimal("1.01")
+        assert (fee("round((id + 150) / 100)"), fee("round((id + 1) / 100.0 * 3 + id / 10, 2)")) == (2, 0.03)
         for refused in [
+            ("round(total * ((id + 1) / 100.0), 2)",),
+            ("round((id + 10050) / 10000.0, 2)",),
+            ("round(total * ?, 2)", 0.01),
             ("round(total / ?, 2)", 100),
             ("round(total / 100.0 * 1, 2)",),
             ("round(sum(total) / 1e2, 2)",),

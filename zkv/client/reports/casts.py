@@ -7,6 +7,7 @@ beside it, and loses the places or the time zone that this type lacks.
 import re
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
+from math import inf, isnan, nan
 from typing import Final, NamedTuple
 
 from zkv.client.reports.expressions import Expressions, constants, is_cast, name_of, scalars, selects, type_of, uncast
@@ -23,6 +24,7 @@ INTEGERS: Final = [
 ]
 FLOATS: Final = ("FLOAT", "DOUBLE")
 _ROUNDING: Final = ("round", "round_even", "roundbankers")
+_DIVIDING: Final = ("/", "//", "divide")
 _KEEPING_A_HALF: Final = ("+", "-", "*", "abs", "sum", "min", "max", "first", "CASE_EXPR", "OPERATOR_COALESCE")
 _DECIMALS: Final = ("DECIMAL", "NUMERIC", "DEC")
 _DEFAULT_DIGITS: Final = (18, 3)
@@ -55,6 +57,11 @@ def is_power_of_ten(number: float | Decimal) -> bool:
     return abs(number) in _POWERS_OF_TEN
 
 
+def is_bare_decimal(written: Node) -> bool:
+    """Whether a parsed type is NUMERIC without digits."""
+    return written.get("type_name", "").upper() in _DECIMALS and not written["children"]
+
+
 class Casts:
     """The casts of a plan. One that the query has written has the location and type of a cast in the `parsed` text."""
 
@@ -84,6 +91,7 @@ class Casts:
         for old, new in (pair for cast in self._casts if self.is_implied(cast) for pair in _places(cast)):
             if new < old:
                 what = f"DuckDB would round a decimal of the report from {old} to {new} places"
+                what += f", because the value beside it has {new} places and no room for more"
                 return InvalidRequest(what, advice=f"use `round`, or cast the value beside it to DECIMAL(38, {old})")
         for call in [one for one in self._plan.calls if name_of(one) in ("%", "mod") and type_of(one)["id"] in FLOATS]:
             if all(type_of(self.as_written(one))["id"] in ("DECIMAL", *INTEGERS) for one in call["children"]):
@@ -100,13 +108,14 @@ class Casts:
                 raise InvalidRequest(what, advice="pass a datetime, or cast the text as in `?::TIMESTAMPTZ`")
 
     def require_kept_places(self) -> None:
-        """Raise InvalidRequest if a cast to NUMERIC without digits rounds a decimal. In PostgreSQL, it keeps all."""
+        """Raise InvalidRequest if NUMERIC without digits can still round a value, as it can in the type of a list."""
         for cast in [one for one in self._casts if not self.is_implied(one)]:
-            written = self._written[cast["query_location"]]
-            if written["type_name"].upper() in _DECIMALS and not written["children"]:
-                for old, new in [(old, new) for old, new in _places(cast) if new < old]:
-                    what = f"DuckDB would round a decimal with {old} places, because NUMERIC without digits keeps {new}"
-                    raise InvalidRequest(what, advice=f"leave the cast out, or write DECIMAL(38, {old})")
+            if any(map(is_bare_decimal, nodes(self._written[cast["query_location"]]))):
+                open_kinds = (*FLOATS, "JSON") if precisions(cast["children"][0]) else (*FLOATS, "JSON", "VARCHAR")
+                is_open = any(one in open_kinds for one in scalars(cast["arguments"][0]))
+                if is_open or any(new < old for old, new in _places(cast)):
+                    what = "DuckDB would round a value, because NUMERIC without digits keeps 3 places here"
+                    raise InvalidRequest(what, advice="leave the cast out, or write its digits, as in DECIMAL(38, 9)")
 
     def require_exact_halves(self) -> None:
         """Raise InvalidRequest if the query rounds a decimal that it has divided by a power of ten.
@@ -122,17 +131,55 @@ class Casts:
                 if places and not (scales and node is call["children"][0] and places <= scales[0]):
                     what = "`/` gives a float, so DuckDB would round a quotient such as 100.50 / 100 to 1.00"
                     raise InvalidRequest(what, advice="multiply instead, as in `* 0.01` for `/ 100`, which is exact")
+            if self._rounds_a_float_of_decimals(call, scales):
+                what = "`/` and a float among the values give floats, so DuckDB would round 1.005 to 1.00"
+                advice = "write `* 0.01` for `/ 100`, pass a Decimal, or cast first, as in `round((...)::NUMERIC, 2)`"
+                raise InvalidRequest(what, advice=advice)
+
+    def _rounds_a_float_of_decimals(self, call: Node, scales: list[int]) -> bool:
+        """Whether a call cuts places of a float that is computed from exact numbers and given floats alone."""
+        value, *digits = call["children"]
+        traced = [node for node, _ in self._plan.trace(value, _keeps_a_half)]
+        has_decimal = any(type_of(self.as_written(one))["id"] == "DECIMAL" for one in traced)
+        if type_of(value)["id"] not in FLOATS or self._plan.is_value(value):
+            return False
+        found: dict[int, float] = {}
+
+        def places(node: Node) -> float:
+            """NaN stands for a number that is not exact in any case, such as a stored float."""
+            if id(node) not in found:
+                found[id(node)] = 0  # a recursive query refers to itself
+                if _keeps_a_half(node):
+                    parts = [places(one) for one, _ in self._plan.inputs(node)] or [nan]
+                    found[id(node)] = sum(parts) if name_of(node) == "*" or isnan(sum(parts)) else max(parts)
+                else:
+                    found[id(node)] = self._places_of_operand(node, inf if has_decimal else nan)
+            return found[id(node)]
+
+        kept = [*scales, *(one for digit in digits for one in constants(uncast(digit)) if isinstance(one, int)), 0][0]
+        is_whole_quotient = kept <= 0 and name_of(value) in _DIVIDING  # its half is exact as a float
+        return places(value) > kept and not is_whole_quotient
+
+    def _places_of_operand(self, node: Node, of_given_float: float) -> float:
+        is_quotient = name_of(node) in _DIVIDING
+        written = self.as_written(node["children"][0] if is_quotient else node)
+        if type_of(written)["id"] not in ("DECIMAL", "NULL", *INTEGERS):
+            return of_given_float if not is_quotient and constants(written) else nan
+        return sum(_scales(type_of(written))) + ((_zeros_of(node["children"][1]) or nan) if is_quotient else 0)
 
     def _places_of_quotient(self, node: Node) -> int:
         """Return the places of a decimal that is divided by a power of ten, or 0 for any other node."""
-        if name_of(node) not in ("/", "//", "divide"):
+        if name_of(node) not in _DIVIDING:
             return 0
-        scales, divisor = _scales(type_of(self.as_written(node["children"][0]))), uncast(node["children"][1])
-        numbers = [one for one in constants(divisor) if not isinstance(one, str)]
-        if not scales or not numbers:
-            return 0
-        number = numbers[0] / 10 ** sum(_scales(type_of(divisor)))
-        return scales[0] + Decimal(number).adjusted() if is_power_of_ten(number) else 0
+        scales, zeros = _scales(type_of(self.as_written(node["children"][0]))), _zeros_of(node["children"][1])
+        return scales[0] + zeros if scales and zeros else 0
+
+
+def _zeros_of(divisor: Node) -> int:
+    """Return the exponent of a constant power of ten, or 0 for any other expression."""
+    numbers = [one for one in constants(uncast(divisor)) if not isinstance(one, str)]
+    number = numbers[0] / 10 ** sum(_scales(type_of(uncast(divisor)))) if numbers else 0
+    return Decimal(number).adjusted() if is_power_of_ten(number) else 0
 
 
 def precisions(expression: Node) -> list[Precision]:

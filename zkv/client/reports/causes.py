@@ -10,6 +10,7 @@ from zkv.client.reports.instances import duckdb
 from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
 from zkv.client.reports.stored_tables import StoredTable
 from zkv.client.reports.tables import Need
+from zkv.client.reports.typed_forms import LONG_TEXT, TEXT_PLACES
 from zkv.errors import InvalidRequest
 
 # DuckDB has no class of errors for these.
@@ -34,6 +35,12 @@ def naming_causes(needs: Sequence[Need], tables: Mapping[str, StoredTable]) -> I
         yield
     except (InvalidRequest, duckdb.DataError, duckdb.BinderException) as error:
         what = error.what if isinstance(error, InvalidRequest) else str(error)
+        if LONG_TEXT in what:
+            what = (
+                f"DuckDB would round a text of the report, of which NUMERIC without digits keeps {TEXT_PLACES} places"
+            )
+            advice = "write the digits, as in `::DECIMAL(38, 18)`, or `::DOUBLE::NUMERIC` for the text of a float"
+            raise InvalidRequest(what, advice=advice) from error
         if _OVERFLOW.search(what):
             what = f"a decimal of the report needs more than {DECIMAL_DIGITS_MAX} digits"
             advice = "round the stored value with `quantize`, or the column in the query, as in `round(price, 4)`"
@@ -51,7 +58,7 @@ def _causes(what: str, needs: Sequence[Need], tables: Mapping[str, StoredTable])
         chosen = [one for one in fields if one.has_nan]
     else:
         longest = sorted((one for one in fields if not one.has_nan), key=lambda one: one.whole + one.scale)[-1:]
-        chosen = [one for one in fields if one.is_unusual] or longest
+        chosen = [one for one in fields if one.is_unusual] or ([] if "no room for more" in what else longest)
     for field in chosen:
         measure, has = _worst(field)
         if document := tables[field.table].causes.get((field.column, field.path, measure)):

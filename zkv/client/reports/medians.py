@@ -33,9 +33,7 @@ def with_float_medians(binder: Binder, query: str, values: Values) -> str:
     """Return the query with a cast of each such decimal. Its columns keep their names."""
     syntax = Syntax(binder)
     tree = syntax.tree(query)
-    for item in [one for node in nodes(tree) for one in node.get("select_list", [])]:
-        if not item["alias"] and _arguments(item) and all(one.get("class") != "STAR" for one in nodes(item)):
-            item["alias"] = syntax.name(item)
+    syntax.keep_names(tree, lambda one: one.get("function_name", "").lower() in _INTERPOLATING)
     marked = deepcopy(tree)
     for at, argument in enumerate(_arguments(marked)):
         syntax.wrap(argument, f"CASE WHEN '{_MARK}{at}' IS NULL THEN NULL END", "else_expr")

@@ -18,6 +18,7 @@ from zkv.client.reports.stored_tables import StoredTable
 from zkv.client.reports.summaries import is_summary, without_bounds_of_json
 from zkv.client.reports.syntax_trees import Syntax
 from zkv.client.reports.tables import Need
+from zkv.client.reports.typed_forms import is_bare_cast, is_sum, with_exact_casts, with_short_sums
 from zkv.client.reports.zones import Clocks, Place, has_other_clocks, with_visible_times
 from zkv.errors import InvalidRequest
 
@@ -85,27 +86,39 @@ def typed_query(
     return TypedQuery(statement, digits, clocks.naive_places(), True in _cut_times(needs), groups)
 
 
-def _without_rounding(bind: Callable[[ColumnDigits], _Bound], digits: ColumnDigits, scales: set[int]) -> _Bound:
-    """Each column has its own scale. If DuckDB would round one to fit another, the shorter ones get more places."""
+def _without_rounding(bind: Callable[..., _Bound], digits: ColumnDigits, scales: set[int]) -> _Bound:
+    """Each column has its own scale. If DuckDB would round one to fit another, the shorter ones get more places.
+
+    If that does not help, the sums get fewer digits before the point.
+    """
     own = bind(digits)
     if (refusal := own.casts.rounding()) is None:
         return own
     scales = scales | scales_of_literals(own.parsed) | {one.scale for one in digits}
     wider = dict.fromkeys(map(digits.with_scale, sorted(scales)))
-    for other in [one for one in wider if one != digits]:
+    attempts = [partial(bind, one) for one in wider if one != digits]
+    if any(map(is_sum, own.parsed)):
+        attempts.append(partial(bind, digits, shortens_sums=True))
+    for attempt in attempts:
         with suppress(InvalidRequest):  # a product needs too many places
-            if (found := bind(other)).casts.rounding() is None:
+            if (found := attempt()).casts.rounding() is None:
                 return found
     raise refusal
 
 
-def _bind(planner: Planner, query: str, values: Any, digits: ColumnDigits) -> _Bound:
+def _bind(planner: Planner, query: str, values: Any, digits: ColumnDigits, *, shortens_sums: bool = False) -> _Bound:
     with planner(digits) as binder:
         parsed, operators = bound(binder, query, values)
         if rounded_medians(operators):
             query = with_float_medians(binder, query, values)
             parsed, operators = bound(binder, query, values)
             require_no_rounded_medians(operators)
+        if any(map(is_bare_cast, parsed)):
+            query = with_exact_casts(binder, query, values)
+            parsed, operators = bound(binder, query, values)
+        if shortens_sums:
+            query = with_short_sums(binder, query, values)
+            parsed, operators = bound(binder, query, values)
         if any(map(is_summary, parsed)) and any(one.get("alias") == "JSON" for one in nodes(operators)):
             query = without_bounds_of_json(Syntax(binder), query)
             parsed, operators = bound(binder, query, values)

@@ -72,13 +72,17 @@ def _bound_forms(binder: Binder, tree: Node, values: Values, chosen: Callable[[N
         for expression, mark in reversed(list(zip(chosen(marked), marks, strict=True))):
             syntax.replace(expression, f"CASE WHEN {other}::VARCHAR <> '{mark}' THEN {OPERAND} END", expression)
         with suppress(InvalidRequest):
-            found = defaultdict[object, list[Node]](list)
-            for check in [one for one in nodes(bound(binder, syntax.text(marked), values)[1]) if "when_expr" in one]:
-                for side in check["when_expr"].get("children", []):
-                    for mark in constants(uncast(side)):
-                        found[mark].append(check["then_expr"])
+            found = _by_marks(bound(binder, syntax.text(marked), values)[1])
             return [found[one] for one in marks]
     return [[] for _ in texts]
+
+
+def _by_marks(plan: object) -> dict[object, list[Node]]:
+    found = defaultdict[object, list[Node]](list)
+    for check in [one for one in nodes(plan) if "when_expr" in one]:
+        for mark in [one for side in check["when_expr"].get("children", []) for one in constants(uncast(side))]:
+            found[mark].append(check["then_expr"])
+    return found
 
 
 def _exact_cast(operand: Node) -> str:

@@ -110,6 +110,23 @@ def test_each_number_of_places_has_its_own_check(app: zkv.App) -> None:
         rows(app.sql(query, [3]))
 
 
+@pytest.mark.usefixtures("orders")
+@pytest.mark.parametrize(
+    ("refused", "value", "advice", "mended"),
+    [
+        ("id IN ?", ["1"], "values of the column's type", "id IN ?::BIGINT[]"),
+        ("id = ANY(?)", ["1"], "values of the column's type", "id = ANY(?::BIGINT[])"),
+        ("id IN (?)", [1], "without parentheses", "id IN ?"),
+        ("meta ->> 'zip' IN (?)", ["10115"], "without parentheses", "meta ->> 'zip' IN ?"),
+        ("meta ->> 'boxes' = ?", 9, "`->>` gives a text", "(meta ->> 'boxes')::BIGINT = ?"),
+    ],
+)
+def test_refusal_says_what_to_write(app: zkv.App, refused: str, value: object, advice: str, mended: str) -> None:
+    with pytest.raises(zkv.InvalidRequest, match=advice):
+        count(app, refused, value)
+    assert count(app, mended, value) == 1
+
+
 def test_time_in_a_union_or_variant_keeps_its_zone(app: zkv.App) -> None:
     made = datetime(2026, 3, 1, tzinfo=UTC)
     app.collection("visits", Visit).insert_one(Visit(made))

@@ -58,7 +58,15 @@ def _require_unconverted(plan: Expressions, casts: Casts, digits: ColumnDigits, 
         return
     own, given = scalars(type_of(written)), scalars(type_of(casts.as_written(value)))
     name = ".".join([selected[0][0]["name"], *selected[0][1]])
+    if type_of(column)["id"] == "LIST" and type_of(written)["id"] not in ("LIST", "ARRAY"):
+        what = f"the report compares `{name}`, which is no list, with a list"
+        raise InvalidRequest(what, advice="write `IN {values}` or `IN ?` without parentheses")
     if other := [one for one in given if one not in _FITTING_ANY and _family(one) not in map(_family, own)]:
+        if name_of(written) in ("->>", "json_extract_string"):
+            what = f"`->>` gives a text of `{name}`, which the report compares with a value that is {other[0]}"
+            raise InvalidRequest(
+                what, advice="give a value that is a text, or cast the text, as in `(meta ->> 'boxes')::BIGINT`"
+            )
         what = f"the report compares `{name}`, which is {own[0]}, with a value that is {other[0]}"
         raise InvalidRequest(what, advice="give a value of the column's type, or cast the column")
     if not any(one in FLOATS for one in scalars(type_of(column))):

@@ -6,6 +6,7 @@ already opens their files, and replaces `query(text)` by the plan of a text that
 """
 
 import json
+import re
 from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
@@ -29,6 +30,8 @@ _CHOOSING: Final = (
     *("->", "->>", "json_extract", "json_extract_string", "json_extract_path", "json_extract_path_text"),
 )
 _ONE_QUERY: Final = "write one SELECT that only reads the app's collections; a PIVOT must list its values with IN"
+# DuckDB's errors for `IN list` and `= ANY(list)` have no class of their own.
+_UNLIKE_LIST: Final = re.compile(r"template type 'T' in function: 'contains\(|in IN/ANY/ALL clause")
 
 Node = dict[str, Any]
 Values = Sequence[object] | Mapping[str, object]
@@ -227,6 +230,8 @@ def _serialized(binder: Binder, call: str, query: str) -> Node:
     if result["error"]:
         is_mistake = result["error_type"] in ("parser", "binder", "catalog", "conversion")
         advice = "correct the query" if is_mistake else _ONE_QUERY
+        if _UNLIKE_LIST.search(result["error_message"]):
+            advice = "give the list values of the column's type, or cast it, as in `id IN {texts}::UUID[]`"
         raise InvalidRequest(f"the report is refused: {result['error_message']}", advice=advice)
     return result
 

@@ -87,8 +87,8 @@ def field_validator(kind: Any, path: str) -> Callable[[Any], Any] | None:
 def serialized_at(kind: Any, path: str, value: Any) -> Any:
     """Return what a pydantic model writes in JSON for a value at a path, if it reads that back. Else return `value`."""
     with suppress(Exception):  # any error of a serializer or a validator
-        if (validate := field_validator(kind, path)) is not None:
-            serializer = import_module("pydantic_core").SchemaSerializer(*schema_of(kind).schema_at(path))
+        if (validate := field_validator(kind, path)) and (found := schema_of(kind).schema_at(path)):
+            serializer = import_module("pydantic_core").SchemaSerializer(*found)
             plain = serializer.to_python(value, mode="json", by_alias=False, round_trip=True, warnings=False)
             return value if changed_part(value, validate(plain)) else plain
     return value

@@ -23,6 +23,7 @@ from zkv.documents.store.reading.query import Query
 from zkv.documents.values import MISSING, encode_key
 
 _CHECKSUM_BYTES: Final = 12
+_SCORE: Final = {"$meta": "textScore"}  # in a projection, it adds a field and hides none
 _UNORDERED: Final = ("$in", "$nin", "$all")  # their values often come from a set, whose order differs by process
 
 
@@ -41,7 +42,9 @@ class PageTokens:
 
     def __init__(self, namespace: Namespace, query: Query, projection: Mapping[str, Any]) -> None:
         self._paths = [*query.sort, TIES]
-        self.is_secret = bool(projection) and not all(_shows(projection, one) for one in (*query.sort, "_id"))
+        sorted_names = {path.partition(".")[0] for path, one in query.sort.items() if not isinstance(one, Mapping)}
+        hiding = {name: one for name, one in projection.items() if one != _SCORE or name in (*sorted_names, "_id")}
+        self.is_secret = bool(hiding) and not all(_shows(hiding, one) for one in (*query.sort, "_id"))
         conditions = dict(sorted(_comparable(query.filter).items()))
         self._query = encode_key([".".join(namespace), conditions, query.sort, repr(query.collation)])
 

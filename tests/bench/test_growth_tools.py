@@ -11,6 +11,8 @@ from zkv.lab.bench.peers.zkv_builds import is_compiled
 
 # For each benchmark: its arguments, and the criteria that mean nothing at this size or on a busy machine.
 SMALL = {
+    "application.helpdesk": ("--stores zkv,no-copies --shrink 50 --requests 200 --rounds 1 --seconds 0.1", ""),
+    "application.helpdesk.unsuited": ("--tenants 5 --large 200 --own 50 --rounds 1 --seconds 0 --shards 1 2", ""),
     "application.pages": ("--stores zkv --invoices 200 --rounds 1", ""),
     "application.reports": ("--stores zkv --large 500 --small-tenants 4 --rounds 1 --shards 1 2", ""),
     "bulk_rows": ("--rows 2000 --rounds 1", ""),

@@ -105,27 +105,28 @@ class CollectionDriver(Driver):
     orders: Any
 
     async def fill(self) -> None:
-        await _result(self.orders.create_index([("user", 1), ("at", -1)]))
-        await _result(self.orders.create_index("state"))
-        await _result(self.orders.insert_many([order_of(number) for number in range(STORED)]))
+        await result_of(self.orders.create_index([("user", 1), ("at", -1)]))
+        await result_of(self.orders.create_index("state"))
+        await result_of(self.orders.insert_many([order_of(number) for number in range(STORED)]))
 
     async def insert(self, number: int) -> None:
-        await _result(self.orders.insert_one(order_of(STORED + number)))
+        await result_of(self.orders.insert_one(order_of(STORED + number)))
 
     async def find(self, number: int) -> object:
-        return await _result(self.orders.find_one({"_id": number % STORED}))
+        return await result_of(self.orders.find_one({"_id": number % STORED}))
 
     async def page(self, number: int) -> object:
         cursor = self.orders.find({"user": f"user{number % USERS}"}, sort=[("at", -1)], limit=PAGE)
-        return await _result(cursor.to_list())
+        return await result_of(cursor.to_list())
 
     async def update(self, number: int) -> None:
-        await _result(self.orders.update_one({"_id": number % STORED}, {"$inc": {"views": 1}}))
+        await result_of(self.orders.update_one({"_id": number % STORED}, {"$inc": {"views": 1}}))
 
     async def totals(self) -> tuple[int, int]:
-        views = [one["views"] for one in await _result(self.orders.find({}, {"views": 1}).to_list())]
+        views = [one["views"] for one in await result_of(self.orders.find({}, {"views": 1}).to_list())]
         return len(views), sum(views)
 
 
-async def _result(returned: object) -> Any:
+async def result_of(returned: object) -> Any:
+    """Return the result of a call of a blocking or an asyncio library."""
     return await returned if inspect.isawaitable(returned) else returned

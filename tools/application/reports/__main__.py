@@ -18,11 +18,10 @@ from functools import partial
 from typing import Annotated, Final
 
 from tools.application.reports.data import REPORTS
-from tools.application.reports.stores import STORES, rows
+from tools.application.reports.stores import SHARDS, STORES, rows
 from tools.harness import Bench, Sources, benchmark
 from tools.harness.rows import Timer
 
-_SHARDS: Final = (1, 2, 4, 8, 16, 32, 64)
 _FIRST_ROUNDS: Final = 3  # in one tenant; a first report over all tenants runs once
 
 
@@ -31,7 +30,7 @@ def measure(
     bench: Bench,
     stores: Annotated[Sequence[str], STORES] = tuple(STORES),
     reports: Annotated[Sequence[str], REPORTS] = tuple(REPORTS),
-    shards: Annotated[Sequence[int], "that have the tenants; more numbers repeat the reports over all", _SHARDS] = (1,),
+    shards: Annotated[Sequence[int], "that have the tenants; more numbers repeat the reports over all", SHARDS] = (1,),
     large: Annotated[int, "the invoices of the large tenant"] = 50_000,
     small_tenants: int = 1_000,
     rounds: int = 15,

@@ -13,13 +13,16 @@ from uuid import UUID
 
 from pydantic import TypeAdapter
 
+import zkv
 from tools.application.pages.data import Invoice, Line
 from tools.application.reports.data import MEDIUM, REPORTS, Account, Report, accounts, invoices_by_tenant
 from tools.harness.rows import Prepared, Row, filled
 from tools.harness.stores import TIMEOUT_S, Store
 from zkv.core.formats import apps
+from zkv.testing import Cluster
 
 Answer = list[tuple[Any, ...]]
+SHARDS: Final = (1, 2, 4, 8, 16, 32, 64)
 _APP: Final = "reports"
 _WRITERS: Final = 8
 _LINES: Final = TypeAdapter(list[Line])
@@ -28,6 +31,13 @@ _TABLES: Final = """
     CREATE TABLE accounts (tenant text PRIMARY KEY, plan text);
     CREATE TABLE invoices (
         tenant text, id uuid, customer int, state text, made timestamptz, total numeric, lines jsonb)"""
+
+
+def split_tenants(cluster: Cluster, client: zkv.Client, app: str, shards: int) -> None:
+    """Divide the tenants of an app evenly among one of the numbers of SHARDS."""
+    for partition in apps.partitions(app)[:: apps.PARTITIONS // shards][1:]:
+        client.split_table(apps.TABLE, apps.app_prefix(partition)[: apps.DIGITS])
+    cluster.wait_until_whole()
 
 
 class Zkv:
@@ -52,9 +62,7 @@ class Zkv:
     @filled
     def split(self, shards: int) -> None:
         """Divide the tenants evenly among this many shards."""
-        for partition in apps.partitions(_APP)[:: apps.PARTITIONS // shards][1:]:
-            self._client.split_table(apps.TABLE, apps.app_prefix(partition)[: apps.DIGITS])
-        self._store.cluster.wait_until_whole()
+        split_tenants(self._store.cluster, self._client, _APP, shards)
 
     def update(self, tenant: str, invoice: UUID, total: Decimal) -> None:
         """Change the total of an invoice."""

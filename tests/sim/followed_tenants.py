@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from tests.sim.calm_cluster import CalmCluster
 from zkv.client.runners import run_async
@@ -67,8 +67,8 @@ class FollowedTenants(CalmCluster):
             keys += [change.key for change in changes]
         return keys
 
-    def follower(self, *prefixes: bytes, kinds: bytes = b"") -> Follower:
-        follower = Follower(keep_s=3_600, kinds=kinds)
+    def follower(self, *prefixes: bytes, **options: Any) -> Follower:
+        follower = Follower(keep_s=3_600, **options)
         self.complete(self.steps(follower.follow(prefixes)))
         return follower
 

@@ -9,6 +9,7 @@ import pytest
 from tests.core.node.old_history import history_without_tenants
 from tests.sim.followed_tenants import PARTITION, FollowedTenants, collection, document, feed_of
 from zkv import limits
+from zkv.client.runners import submit
 from zkv.core.client import admin
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.formats import apps, tenants
@@ -201,7 +202,7 @@ def test_refresh_has_all_of_a_transaction_between_the_replies_of_two_shards(shop
         pages.append(await shop.client.ask(second))
         try:
             while True:
-                pages = [await shop.client.ask(request) for request in steps.send(pages).requests]
+                pages = await submit(shop.client.ask, steps.send(pages))
         except StopIteration as end:
             return end.value
 

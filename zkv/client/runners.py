@@ -129,7 +129,7 @@ def submit(ask: AsyncAsk, step: Request[Any], timeout_s: Duration | None = None)
     A `Together` gives a list of results or errors, a `TimeLimited` uses its own timeout, and a `Pause` only sleeps.
     """
     if type(step) is TimeLimited:
-        result = ask(step.request, timeout_s=step.timeout_s)
+        result = submit(ask, step.request, step.timeout_s)
         return result if step.if_cancelled is None else _or_if_cancelled(ask, result, step.if_cancelled)
     if type(step) is not Together and type(step) is not Pause and type(step) is not Unawaited:
         return ask(step, timeout_s=timeout_s)
@@ -163,7 +163,7 @@ async def _send_unawaited(ask: AsyncAsk, request: Request[Any]) -> None:
 def _answer(ask: Ask, step: Request[Any], timeout_s: Duration | None) -> Any:
     guards.check_may_wait()
     if isinstance(step, TimeLimited):
-        return ask(step.request, timeout_s=step.timeout_s).result()
+        timeout_s, step = step.timeout_s, step.request
     if isinstance(step, Together):
         mark_awaited(step.requests)
         futures = [ask(one, timeout_s=timeout_s) for one in step.requests]

@@ -18,11 +18,11 @@ def answered(steps: Steps[Any], rounds: Iterator[list[tuple[bytes, int]]], resol
     answer = None
     try:
         while True:
-            window = steps.send(answer).requests[0].items[0]
+            window = steps.send(answer).items[0]
             changes = next(rounds, [])
             rows, times = tuple((key, 1, b"") for key, _ in changes), tuple((time, 1) for _, time in changes)
             page = ChangePage(rows, b"position", window.end, 1, Partitioner.RANGE, is_timed=True, times=times)
-            answer = [page._replace(start=window.start, resolved=next(resolved, 1_000))]
+            answer = page._replace(start=window.start, resolved=next(resolved, 1_000))
     except StopIteration as end:
         return [change.key for change in end.value or ()]
 

@@ -53,6 +53,7 @@ from zkv.core.shard.atomic_batch import (
     PutWithTtl,
 )
 from zkv.core.shard.changefeed.records import position_of
+from zkv.core.shard.changefeed.selection import Selection
 from zkv.core.shard.commands import ConditionError, Delete, Deleted, Failed, Increment, Incremented, Put, PutIf
 from zkv.core.shard.key_layout import FLAGS_AT, pack_row
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
@@ -346,8 +347,11 @@ class MemoryStore:
         start = window.start
         end = next((cut for cut in self.cuts if start < cut and (not window.end or cut < window.end)), window.end)
         found = tuple(self.changes_of(window.prefix, start, end, window.position)) if window.position else ()
+        if window.wanted is not None:
+            selection = Selection(window.wanted.prefixes, start, end, window.wanted.kinds)
+            found = tuple(change for change in found if selection.has(change[0]))
         last = found[most - 1][1] if most and len(found) > most else self.version
-        page = ChangePage(found[:most], position_of(last + 1), end, 1, Partitioner.RANGE)
+        page = ChangePage(found[:most], position_of(last + 1), end, 1, Partitioner.RANGE, has_more=last < self.version)
         if not (self.is_timed and window.wants_times):
             return page
         if window.since and not window.position:

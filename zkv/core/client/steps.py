@@ -23,9 +23,10 @@ class Together(Request[Any]):
 
 
 class TimeLimited(Request[Any]):
-    """A step with its own timeout, for a request that waits for a change and reports none when the time is over.
+    """A step with its own timeout: for a request that waits for a change, or whose caller has another way.
 
-    If an asyncio caller is cancelled during the step, `if_cancelled` is sent as by `Unawaited`.
+    `request` can be a `Together`. If an asyncio caller is cancelled during the step, `if_cancelled` is sent as by
+    `Unawaited`.
     """
 
     __slots__ = ("if_cancelled", "request", "timeout_s")

@@ -61,7 +61,7 @@ def run_steps[T](
     def ask(request: Request[Any]) -> Awaitable[Any]:
         left_s = allowance.next_timeout_s()
         if isinstance(request, TimeLimited):
-            return client.ask(request.request, timeout_s=min(request.timeout_s, left_s))
+            return submit(client.ask, request.request, min(request.timeout_s, left_s))
         if isinstance(request, CommitRequest):
             request.extension_ms = int(min(request.extension_ms, max(0, left_s - limits.REQUEST_S) * 1_000))
         return submit(client.ask, request, min(left_s, limits.REQUEST_S))

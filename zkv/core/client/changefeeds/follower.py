@@ -12,18 +12,20 @@ acknowledged before. The latest of their times is the cut. Only a shard that is 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
+from math import inf
 from operator import attrgetter
-from typing import Final
+from typing import Any, Final
 
 from zkv.core.client.changefeeds.changefeed import Change, ChangePage, ChangeWindow, page_request
 from zkv.core.client.request import Request
-from zkv.core.client.steps import Steps, Together
+from zkv.core.client.steps import Steps, TimeLimited, Together
 from zkv.core.commit_times import is_partial
 from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.shard.changefeed.timed_messages import Wanted
 from zkv.errors import ZkvError
 
 HELD_BYTES_MAX = 8 * 1024 * 1024
+ROUND_TRIPS_MAX: Final = 5  # of one refresh of a follower with limits
 _CHANGE_BYTES: Final = 200  # of the Python objects of a change
 
 
@@ -44,16 +46,23 @@ class Follower:
 
     - `kinds` has the letters of the wanted rows of collections; b"": all. Rows of catalogues are always returned.
     - `is_current`: the changes that `refresh` has returned so far end at a cut. `time` is that of its last commit.
+    - `timeout_s` replaces the client's timeout for each round trip, and `held_bytes` replaces HELD_BYTES_MAX. With one
+      of these limits, a refresh makes at most ROUND_TRIPS_MAX round trips.
 
     Only one call may run at a time. A call that fails or is abandoned loses nothing, and can be repeated.
     HistoryGone is final: changes of the followed keys were dropped.
     """
 
-    def __init__(self, *, keep_s: float, kinds: bytes = b"") -> None:
+    def __init__(
+        self, *, keep_s: float, kinds: bytes = b"", timeout_s: float | None = None, held_bytes: int | None = None
+    ) -> None:
         self.is_current = False
         self.time = 0
         self._keep_ms = round(keep_s * 1_000)
         self._kinds = kinds
+        self._timeout_s = timeout_s
+        self._held_bytes_max = HELD_BYTES_MAX if held_bytes is None else held_bytes
+        self._round_trips_max = inf if timeout_s is None and held_bytes is None else ROUND_TRIPS_MAX
         self._table = 0
         self._ranges = [_Range(b"", b"")]
         self._held: list[Change] = []
@@ -76,31 +85,37 @@ class Follower:
         # If the key is followed again, this change would come after a scan, and without the changes in between.
         self._held = [one for one in self._held if one.key.startswith(tuple(wanted))]
         self._held_bytes = _bytes_of(self._held)
-        yield from self._start()
+        while new := [one for one in self._ranges if one.prefixes and not one.position]:
+            yield from self._read(new, 0)
 
     def refresh(self) -> Steps[list[Change]]:
         """Return the next changes in the order of their times, up to a cut after all commits that precede this call.
 
-        If they take too much memory, return the first ones of each key, and leave `is_current` false.
+        If they take too much memory or too many round trips, return the first ones of each key, and leave `is_current`
+        false.
         """
         self.is_current = False
-        yield from self._start()
-        cut = self._latest
+        cut, round_trips = self._latest, 0
         self._begin_pass()
-        while self._held_bytes < HELD_BYTES_MAX:
+        while self._held_bytes < self._held_bytes_max:
             followed = [one for one in self._ranges if one.prefixes]
             if behind := [one for one in followed if not one.is_present]:
-                yield from self._read(behind, 0)
-                cut = self._latest
+                until = 0
             elif self._has_partial:  # the other parts of its transaction can have any time, but the next pass has them
                 self._begin_pass()
+                continue
             elif self._has_news and (behind := [one for one in followed if one.resolved < cut]):
-                yield from self._read(behind, cut)
+                until = cut
             else:
                 self.is_current, self.time = True, cut
                 taken = self._take(cut)
                 self._has_news = bool(self._held)
                 return taken
+            if round_trips == self._round_trips_max:
+                break
+            round_trips += 1
+            yield from self._read(behind, until)
+            cut = until or self._latest
         return self._take(self._latest)
 
     def _begin_pass(self) -> None:
@@ -114,10 +129,6 @@ class Follower:
         self._held_bytes = _bytes_of(self._held)
         return taken
 
-    def _start(self) -> Steps[None]:
-        while new := [one for one in self._ranges if one.prefixes and not one.position]:
-            yield from self._read(new, 0)
-
     def _read(self, ranges: list[_Range], until: int) -> Steps[None]:
         """Ask the first shard of each range for one page, and keep the replies also if another shard fails."""
         is_one_of_several = len([one for one in self._ranges if one.prefixes]) > 1
@@ -129,7 +140,9 @@ class Follower:
             request = page_request(DOCUMENTS, window._replace(until=until, wanted=wanted))
             request.keeps_headers = True
             requests.append(request)
-        pages: list[ChangePage | ZkvError] = yield Together(requests)
+        step: Request[Any] = requests[0] if len(requests) == 1 else Together(requests)
+        answer = yield step if self._timeout_s is None else TimeLimited(step, self._timeout_s)
+        pages: list[ChangePage | ZkvError] = [answer] if len(requests) == 1 else answer
         for one, page in zip(ranges, pages, strict=True):
             if isinstance(page, ChangePage):
                 self._add(one, page, is_of_pass=not until)

@@ -54,16 +54,18 @@ class SimOperation:
         if isinstance(step, Pause):
             self._world.after(int(step.pause_s * 1_000 * MS), partial(self._answered, None))
         elif isinstance(step, TimeLimited):
-            self._send(step.request, max(int(step.timeout_s * 1_000), 1), self._answered)
+            limit_ms = max(int(step.timeout_s * 1_000), 1)
+            self._send_step(step.request, lambda: limit_ms)
         elif isinstance(step, Unawaited):
             self._send(step.request, self._deadline_ms(), lambda answer: None)
             self._answered(None)
-        elif isinstance(step, Together):
-            self._send_together(step)
         else:
-            self._send(step, self._deadline_ms(), self._answered)
+            self._send_step(step, self._deadline_ms)
 
-    def _send_together(self, step: Together) -> None:
+    def _send_step(self, step: Request[Any], deadline_ms: Callable[[], int]) -> None:
+        if not isinstance(step, Together):
+            self._send(step, deadline_ms(), self._answered)
+            return
         answers: dict[int, object] = {}
 
         def add(place: int, answer: object) -> None:
@@ -72,7 +74,7 @@ class SimOperation:
                 self._answered([answers[index] for index in sorted(answers)])
 
         for place, request in enumerate(step.requests):
-            self._send(request, self._deadline_ms(), partial(add, place))
+            self._send(request, deadline_ms(), partial(add, place))
 
     def _send(self, request: Request[Any], deadline_ms: int, on_result: Callable[[object], None]) -> None:
         self.requests += 1

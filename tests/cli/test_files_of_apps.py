@@ -241,6 +241,24 @@ def test_a_float_beside_a_decimal_is_found_by_its_index(app: zkv.App, command: C
     assert prices.find({"share": 0.5}).to_list() == [Price(Decimal("4.50"), 0.5)]
 
 
+@pytest.mark.parametrize("number", ["0.12345678901234567890123", "12345678901234567.89"])
+def test_digits_that_a_float_lacks_are_stored_or_rejected(app: zkv.App, command: Command, number: str) -> None:
+    prices = app.collection("prices", Price)
+    app.migrate()
+    lines = f'{{"total": {number}, "share": 0.10000000000000001}}\n{{"total": 1, "share": {number}}}'
+    status, told = command("import a.jsonl --documents crm.prices", lines)
+    assert (status, prices.find().to_list()) == (1, [Price(Decimal(number), 0.1)])
+    assert f'line 2: a float cannot hold {number}; write {{"$numberDecimal": "{number}"}}' in told
+    for line, content in [
+        ("a.jsonl", f'{{"a": [{{"b": {number}}}]}}'),
+        ("a.jsonl --raw", None),
+        ("a.csv --type a=json --header", f"a,b\n[{number}],1\n"),
+    ]:
+        status, told = command(f"import {line} --documents crm.notes", content)
+        assert (status, "a float cannot hold" in told) == (1, True)
+    assert command("import a.jsonl --documents crm.notes", f'{{"a": {{"$numberDouble": "{number}"}}}}')[0] == 0
+
+
 def test_an_export_is_what_its_name_says(zkv_client: zkv.Client, command: Command, tmp_path: Path) -> None:
     zkv_client.put("zip", "01970")
     zkv_client.documents("crm").places.insert_one({"_id": 1, "zip": "01970"})

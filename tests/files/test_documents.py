@@ -1,6 +1,7 @@
 """Files of documents: the types of csv columns, and round trips."""
 
 import io
+import random
 import tracemalloc
 from datetime import datetime
 from typing import Any
@@ -12,6 +13,7 @@ from zkv.errors import InvalidRequest
 from zkv.files import documents, row
 from zkv.files.column_types import Mark
 from zkv.files.documents import Typing, read_documents, write_documents
+from zkv.files.extended_json import lost_digits, parse_json
 from zkv.files.formats import Format, Reading
 from zkv.files.formula_guards import GUARD
 
@@ -185,3 +187,14 @@ def test_tsv_is_refused_if_columns_or_rows_would_merge(content: bytes, cause: st
         io.BytesIO(content), Format.tsv, Reading(delimiter="tab", header=True), Typing(), print
     ) as lines:
         assert [line.fault for line in lines] == [""]
+
+
+def test_number_of_json_passes_if_a_program_prints_a_float_so() -> None:
+    def fault(text: str) -> str:
+        return lost_digits(parse_json(f'{{"n": {text}}}'))
+
+    rng = random.Random(1)
+    floats = [0.0, 5e-324, 2.0**89, 1e23, *(rng.uniform(-1, 1) * 10.0 ** rng.randint(-30, 30) for _ in range(300))]
+    printed = [format(one, form) for one in floats for form in ("", ".17g", ".20g", ".18e", ".15g", "f", ".25f")]
+    assert list(filter(fault, [*printed, "0.30000000000000005", "1.50000000000000000000000", "0E-400"])) == []
+    assert all(map(fault, ["99999999999999.99", "9007199254740993.0", "0.333333333333333333", "1e400", "1e-400"]))

@@ -117,6 +117,18 @@ def whole_documents(
     return (line._replace(document=nested(line.document, paths), has_paths=True) for line in flat) if paths else flat
 
 
+def with_all_digits(lines: Iterable[DocumentLine]) -> Iterator[DocumentLine]:
+    """Give a fault to each line that would lose digits of a number of JSON. A model first takes its decimals."""
+    from zkv.files.extended_json import lost_digits
+
+    for line in lines:
+        if not line.fault and (text := lost_digits(line.document)):
+            advice = f'write {{"$numberDecimal": "{text}"}} to keep its digits, or "$numberDouble" to round it'
+            yield DocumentLine(line.number, {}, f"a float cannot hold {text}; {advice}")
+        else:
+            yield line
+
+
 def write_documents(documents: Iterable[Document], form: Format, tell: Callable[[str], None]) -> Iterator[bytes]:
     """Encode the documents as jsonl or csv, and yield the lines. Raises InvalidRequest for tsv.
 

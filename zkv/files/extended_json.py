@@ -7,6 +7,8 @@ A stored object can have the fields of a typed value, as `{"$date": "today"}` ha
 import json
 import re
 from collections.abc import Callable
+from contextlib import suppress
+from decimal import Decimal, InvalidOperation
 from typing import Any, Final
 
 from bson import Code, DatetimeConversion, DBRef, Int64, json_util
@@ -48,18 +50,37 @@ class LongFloat(float):
 
     text: str
 
+    @property
+    def loses_digits(self) -> bool:
+        """Whether the text is more than a spelling of the float."""
+        return not _spells(self.text, self)
+
+
+_SEARCHED: Final = frozenset((dict, list, LongFloat))
+
 
 def parse_json(text: str, *, keeps_digits: bool = False) -> Any:
     """Decode a value. An object with further fields beside those of a type stays an object. Raises ValueError.
 
-    With `keeps_digits`, a number can become a LongFloat.
+    A number becomes a LongFloat if a float would lose digits of it. With `keeps_digits`, so does one such as 4.50.
     """
     text, escapes = _ESCAPED_NAME.subn(r'"\\u0000', text) if "\\u0024" in text else (text, 0)
     try:
         hook = _unescaped_or_typed if escapes else _typed
-        return json.loads(text, object_hook=hook, parse_float=_with_digits if keeps_digits else None)
+        return json.loads(text, object_hook=hook, parse_float=_with_digits if keeps_digits else _with_lost_digits)
     except (TypeError, AttributeError, LookupError, ArithmeticError, RecursionError, BSONError) as error:
         raise ValueError(error) from error
+
+
+def lost_digits(document: Document) -> str:
+    """Return a number of a parsed document of which its float loses digits, or ""."""
+    pending: list[Any] = [document]
+    for part in pending:
+        if type(part) is not LongFloat:
+            pending += [one for one in (part.values() if type(part) is dict else part) if type(one) in _SEARCHED]
+        elif part.loses_digits:
+            return part.text
+    return ""
 
 
 def without_repeated_names(fields: Document, remark: Callable[[str], None]) -> Document:
@@ -71,11 +92,30 @@ def without_repeated_names(fields: Document, remark: Callable[[str], None]) -> D
 
 
 def _with_digits(text: str) -> float:
-    if repr(number := float(text)) == text:
-        return number
-    long = LongFloat(number)
+    return number if repr(number := float(text)) == text else _long(text)
+
+
+def _with_lost_digits(text: str) -> float:
+    return number if _spells(text, number := float(text)) else _long(text)
+
+
+def _long(text: str) -> LongFloat:
+    long = LongFloat(text)
     long.text = text
     return long
+
+
+def _spells(text: str, number: float) -> bool:
+    """Whether programs print the float as this text: in its shortest form, or rounded to any number of digits.
+
+    Some choose a 16th or 17th digit that is not the nearest. That passes, except where the digit can be a cent.
+    """
+    digits = len(text.lower().partition("e")[0].replace(".", "").strip("-0"))
+    if not digits or (digits <= 17 and 1e-300 < abs(number) < 1e12):
+        return True
+    with suppress(InvalidOperation):  # the exponent is huge
+        return Decimal(text) in (Decimal(repr(number)), Decimal(f"{number:.{digits - 1}e}"))
+    return False
 
 
 def _is_typed(fields: Document) -> bool:

@@ -254,8 +254,8 @@ def _converted(value: Any, types: tuple[str, ...]) -> Any:
     """Return a value of another type as one of these, if it is their text or an equal number."""
     if type(value) in (int, Int64, float, LongFloat) and "decimal" in types:
         own = "float" if isinstance(value, float) else "int"
-        value = value if own in types else value.text if isinstance(value, LongFloat) else str(value)
-        types = types if own in types else ("decimal",)
+        if own not in types or (isinstance(value, LongFloat) and value.loses_digits):
+            value, types = value.text if isinstance(value, LongFloat) else str(value), ("decimal",)
     if any(_has_type(value, kind) for kind in types):
         return value
     for kind in types:

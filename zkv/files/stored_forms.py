@@ -14,6 +14,7 @@ from bson import Binary, Decimal128, Int64, Regex, Timestamp
 from zkv.files.written_dates import read_time
 
 _CLOCK: Final = re.compile(r"(-?)([0-9]+):([0-5][0-9])(?::([0-5][0-9](?:\.[0-9]+)?))?")
+_DAYS: Final = re.compile(r"(-?[0-9]+) days?(?:,? \+?(.*:.*))?")
 _NUMBER: Final = re.compile(r"-?[0-9]+(?:\.[0-9]+)?")
 
 
@@ -31,11 +32,13 @@ def stored_form(class_name: str, value: Any) -> Any:
 
 
 def _seconds(value: Any) -> float:
-    """Read seconds, hours and minutes as in 7:45 or 7:45:30, or ISO 8601 as in PT7H45M."""
+    """Read seconds, hours and minutes as in 7:45 or 7:45:30, also after `2 days`, or ISO 8601 as in PT7H45M."""
     if isinstance(value, bool) or not isinstance(value, int | float | str):
         raise ValueError(value)
     if not isinstance(value, str) or _NUMBER.fullmatch(value := value.strip()):
         return timedelta(seconds=float(value)).total_seconds()
+    if days := _DAYS.fullmatch(value):  # each part has its own sign
+        return timedelta(days=int(days[1]), seconds=_seconds(days[2] or 0)).total_seconds()
     if clock := _CLOCK.fullmatch(value):
         length = timedelta(hours=int(clock[2]), minutes=int(clock[3]), seconds=float(clock[4] or 0))
         return (-length if clock[1] else length).total_seconds()

@@ -16,7 +16,7 @@ from zkv.cli.render import data_output, note, print_json
 from zkv.client.callback_client import CallbackClient
 from zkv.errors import InvalidRequest
 from zkv.files.column_types import Mark
-from zkv.files.documents import Typing
+from zkv.files.documents import Typing, with_all_digits
 from zkv.files.formats import Format, Reading, write_row, write_tsv
 from zkv.files.given_types import given_types
 from zkv.files.loader import Loader
@@ -220,7 +220,7 @@ def _import_collection(file: InputFile, typing: Typing, target: "Target", *, as_
             file.documents(source, typing) as lines,
             progress("documents imported", source, file.size if file.form is FileFormat.jsonl else None) as report,
         ):
-            checked = target.check(map(fit.fitted, lines) if target.outlines else lines)
+            checked = target.check(with_all_digits(map(fit.fitted, lines) if target.outlines else lines))
             import_documents(counted(checked, report), target, as_json=as_json, dry_run=dry_run)
     finally:
         for remark in fit.remarks():

@@ -28,6 +28,7 @@ LARGE = 3_000_000
         [t"SELECT repeat('ab', {LARGE})", t"SELECT repeat([1], {LARGE})", t"SELECT bitstring('1', {LARGE})"],
         [t"SELECT lpad('', {LARGE}, ' ')", t"SELECT rpad(range::TEXT, {40_000}, ' ') FROM range(2)"],
         [t"SELECT list_resize([1], {LARGE})", t"SELECT array_resize([1], {LARGE}, 0)"],
+        [t"SELECT TRY(range({LARGE}))", t"SELECT TRY(repeat('a', range * {LARGE})) FROM range(2)"],
     ],
 )
 def test_function_builds_no_value_beyond_its_bound(app: zkv.App, queries) -> None:

@@ -54,6 +54,9 @@ def test_json_is_neither_compared_nor_ordered_in_its_stored_form(app: zkv.App) -
         "SELECT arg_max(id, meta['boxes']) FROM orders",
         "SELECT rank() OVER (ORDER BY meta['boxes']) FROM orders",
         "SELECT list_max(list(meta['boxes'])) FROM orders",
+        "SELECT list_grade_up(list(meta['boxes'])) FROM orders",
+        "SELECT create_sort_key(meta['boxes'], 'ASC NULLS LAST') FROM orders",
+        "SELECT list_intersect([meta['boxes']], ['9.0'::JSON]) FROM orders",
     ]:
         with pytest.raises(zkv.InvalidRequest, match="->>"):
             rows(app.sql(query))

@@ -98,6 +98,9 @@ def test_number_in_the_query_may_have_more_places_than_the_column(app: zkv.App, 
         *(("?::NUMERIC", [one], "0.921345") for one in (0.921345, "0.921345", Decimal("0.921345"))),
         ("('[0.921345]'::JSON ->> 0)::NUMERIC * ('[\"2\"]'::JSON -> 0)::NUMERIC", [], "1.84269"),
         ("coalesce(TRY_CAST(state AS NUMERIC), ?::NUMERIC, 1e-5::NUMERIC::NUMERIC)", [None], "0.00001"),
+        ("(1.5e-11 * (id + 1))::NUMERIC + (id * 1e0)::NUMERIC", [], "0.000000000015"),
+        ("round((id + 0.1e0 + 0.2e0 - 0.3e0)::NUMERIC, 2)", [], "0"),
+        ("((id + 1) / 3000)::NUMERIC", [], "0.000333333333"),
     ],
 )
 def test_cast_without_digits_keeps_the_places(app: zkv.App, value: str, given: list[Any], wanted: str) -> None:
@@ -114,12 +117,22 @@ def test_cast_without_digits_keeps_names_and_groups(app: zkv.App) -> None:
 
 @pytest.mark.parametrize(
     "value",
-    ["(total || '00000001')::NUMERIC", "TRY_CAST(total || 'e-9' AS NUMERIC)", "[total / 3]::NUMERIC[]"],
+    [
+        *("(total || '00000001')::NUMERIC", "TRY_CAST(total || 'e-9' AS NUMERIC)", "[total / 3]::NUMERIC[]"),
+        *("1e-15::NUMERIC", "TRY_CAST(total / -3e9 AS NUMERIC)", "round((total * 1e-15)::NUMERIC, 20)"),
+        *("TRY((total || '00000001')::NUMERIC)", "TRY((total * 1e-15)::FLOAT::NUMERIC)"),
+    ],
 )
 def test_cast_without_digits_is_refused_where_it_would_round(app: zkv.App, value: str) -> None:
     invoices_of(app, a=["100.25"])
     with pytest.raises(zkv.InvalidRequest, match="without digits keeps"):
         rows(app.sql(f"SELECT {value} FROM invoices", all_tenants=True))
+
+
+def test_float_that_is_cast_and_rounded_can_be_a_group(app: zkv.App) -> None:
+    invoices_of(app, a=["0.5"])
+    query = "SELECT round(total::DOUBLE::NUMERIC, 2) FROM invoices GROUP BY total::DOUBLE::NUMERIC"
+    assert only(app.sql(query, all_tenants=True)) == Decimal("0.5")
 
 
 def test_sums_with_unlike_places_fit_each_other(app: zkv.App) -> None:
@@ -179,6 +192,7 @@ def test_rounding_of_a_quotient_by_a_power_of_ten_is_refused(app: zkv.App) -> No
             ("round(total / 100.0 * 1, 2)",),
             ("round(sum(total) / 1e2, 2)",),
             ("round(sum(share), 2)",),
+            ("round(sum(id)::NUMERIC / 100, 2)",),
             ("(total / 100)::DECIMAL(9, 2)",),
         ]:
             with pytest.raises(zkv.InvalidRequest, match=r"\* 0\.01"):

@@ -18,6 +18,13 @@ GROUPINGS = (
     "SELECT meta FROM items WHERE id = 0 INTERSECT SELECT meta FROM items WHERE id = 1",
     "SELECT a.id FROM items a JOIN items b ON a.meta['n'] IS NOT DISTINCT FROM b.meta['n']",
 )
+EQUATING = (
+    *(f"{name}(meta['n'])" for name in ("mode", "histogram", "approx_count_distinct", "entropy", "hash")),
+    *(f"{name}(list(meta['n']))" for name in ("list_distinct", "list_unique", "list_mode")),
+    "approx_top_k(meta, 2)",
+    "mode(meta) OVER ()",
+    "list_transform([meta], lambda one: hash(one -> 'n'))",
+)
 
 
 @dataclass
@@ -43,6 +50,24 @@ def test_json_of_unlike_forms_is_not_grouped(app: zkv.App, pair: tuple[Any, Any]
     assert only(app.sql("SELECT count(DISTINCT meta['name']) FROM items")) == 1
     items.delete_one({"id": 1})
     assert len(rows(app.sql(GROUPINGS[0]))) == 1
+
+
+def test_function_finds_equal_json_only_among_like_forms(app: zkv.App) -> None:
+    stored(app, {"n": 1}, {"n": 1.0})
+    for call in EQUATING:
+        with pytest.raises(zkv.InvalidRequest, match=r"`meta.n`.*->>"):
+            rows(app.sql(f"SELECT {call} FROM items"))
+    assert rows(app.sql("SELECT mode(meta['name']), list_unique(list(meta['size'])) FROM items")) == [("tea", 1)]
+    assert [one["approx_unique"] for one in app.sql("SUMMARIZE items")] == [2, None]
+
+
+def test_function_may_pass_on_any_json(app: zkv.App) -> None:
+    stored(app, {"n": 1}, {"n": 1.0})
+    query = """SELECT count(n), first(n), arg_max(n, id), list_count(list(n)), len(list(n)[1:] || [any_value(n)]),
+        map_values(map(['a'], [last(n)])), {'a': first(n)}.a, list_filter(list(n), lambda one: one IS NULL),
+        lag(first(n)) OVER (), json_group_array(n), typeof(first(n)), flatten([list(n)]), list_zip(list(n)),
+        map_contains(map(['a'], [last(n)]), 'a') FROM (SELECT id, meta['n'] AS n FROM items)"""
+    assert rows(app.sql(query))[0][:5] == (2, 1, 1, 2, 3)
 
 
 def test_whole_documents_and_like_forms_are_grouped(app: zkv.App) -> None:

@@ -10,7 +10,7 @@ from zkv.client.reports.instances import duckdb
 from zkv.client.reports.limits import DECIMAL_DIGITS_MAX
 from zkv.client.reports.stored_tables import StoredTable
 from zkv.client.reports.tables import Need
-from zkv.client.reports.typed_forms import LONG_TEXT, TEXT_PLACES
+from zkv.client.reports.typed_forms import FLOAT_PLACES, LONG_TEXT, TEXT_PLACES, TINY_FLOAT
 from zkv.errors import InvalidRequest
 
 # DuckDB has no class of errors for these.
@@ -33,13 +33,17 @@ def naming_causes(needs: Sequence[Need], tables: Mapping[str, StoredTable]) -> I
     """Add the column, the tenant and a document to such an error."""
     try:
         yield
-    except (InvalidRequest, duckdb.DataError, duckdb.BinderException) as error:
+    except (InvalidRequest, duckdb.DataError, duckdb.BinderException, duckdb.NotImplementedException) as error:
         what = error.what if isinstance(error, InvalidRequest) else str(error)
         if LONG_TEXT in what:
             what = (
                 f"DuckDB would round a text of the report, of which NUMERIC without digits keeps {TEXT_PLACES} places"
             )
             advice = "write the digits, as in `::DECIMAL(38, 18)`, or `::DOUBLE::NUMERIC` for the text of a float"
+            raise InvalidRequest(what, advice=advice) from error
+        if TINY_FLOAT in what:
+            what = f"DuckDB would round a tiny float, of which NUMERIC without digits keeps {FLOAT_PLACES} places"
+            advice = f"leave the cast out, or write `::DECIMAL(38, 30)`, or `::DECIMAL(38, {FLOAT_PLACES})` to round"
             raise InvalidRequest(what, advice=advice) from error
         if _OVERFLOW.search(what):
             what = f"a decimal of the report needs more than {DECIMAL_DIGITS_MAX} digits"

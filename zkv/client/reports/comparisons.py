@@ -15,6 +15,7 @@ from zkv.client.reports.expressions import (
     selects,
     type_of,
 )
+from zkv.client.reports.json_calls import json_arguments
 from zkv.client.reports.plans import Node
 from zkv.errors import InvalidRequest
 
@@ -27,7 +28,8 @@ _FITTING_ANY: Final = {"VARCHAR", "NULL"}  # such a value takes the type of the 
 def require_comparable(plan: Expressions, casts: Casts, digits: ColumnDigits, *, is_summary: bool) -> None:
     """Raise InvalidRequest unless the plan compares values as they are. SUMMARIZE may order any column."""
     ordered = [] if is_summary else plan.ordered
-    _require_no_json(plan, casts, ordered)
+    by_calls = [] if is_summary else [one for call in plan.calls for one in json_arguments(call, "compared")]
+    _require_no_json(plan, casts, ordered + by_calls)
     for _, left, right in plan.comparisons:
         if casts.is_implied(left) or casts.is_implied(right):
             _require_unconverted(plan, casts, digits, left, right)

@@ -66,12 +66,19 @@ def macro_of(function: str) -> str:
     """Return the statements that put the check before a function. The variable of the same name has its bound."""
     forms = []
     for parameters, arguments, size in _FORMS[function]:
-        # A cast fails, because DuckDB takes no expression with `error` for a constant.
-        check = f"CASE WHEN {size} > getvariable('{function}') THEN '{_MARK}' ELSE 'true' END::BOOLEAN"
+        check = failing_if(f"{size} > getvariable('{function}')", _MARK)
         checked = arguments.replace("{", f"CASE WHEN {check} THEN ").replace("}", " END")
         forms.append(f"({parameters}) AS system.main.{function}({checked})")
     macros = [*([_SUBSCRIPTS] if function == "generate_series" else []), function + ", ".join(forms)]
     return ";".join(f"CREATE OR REPLACE MACRO {one}" for one in macros)
+
+
+def failing_if(condition: str, mark: str) -> str:
+    """Return an expression that is true, or fails with this mark in its message.
+
+    It names an unknown zone, because TRY hides a failed cast, and DuckDB takes nothing with `error` for a constant.
+    """
+    return f"CASE WHEN {condition} THEN system.main.timezone('{mark}', TIMESTAMP '2000-01-01') IS NULL ELSE true END"
 
 
 def too_large(message: str) -> TooLarge | None:

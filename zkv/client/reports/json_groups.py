@@ -4,10 +4,12 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from zkv.client.reports.expressions import COLUMN, Expressions, Path, has_json
+from zkv.client.reports.expressions import COLUMN, Expressions, Path, has_json, name_of
+from zkv.client.reports.json_calls import json_arguments
 from zkv.client.reports.json_forms import Form, are_unlike
 from zkv.client.reports.plans import Node
 from zkv.client.reports.stored_tables import StoredTable
+from zkv.client.reports.summaries import is_summary
 from zkv.client.reports.tables import Need
 from zkv.errors import InvalidRequest
 
@@ -71,6 +73,8 @@ def _keys(plan: Expressions, parsed: Sequence[Node]) -> Iterator[list[list[Node]
             yield [[one] for one in node.get(name, [])]
         if "expression_class" in node and (node.get("aggregate_type") == "DISTINCT" or node.get("distinct")):
             yield [[one] for one in node["children"]]
+    hidden = "approx_count_distinct" if any(map(is_summary, parsed)) else None  # a summary has NULL for that of JSON
+    yield from ([[one]] for call in plan.calls if name_of(call) != hidden for one in json_arguments(call, "grouped"))
     yield from plan.matched_rows
     if any(one.get("type") == "COMPARE_NOT_DISTINCT_FROM" for one in parsed):
         yield from ([pair] for kind, *pair in plan.comparisons if kind == "COMPARE_NOT_DISTINCT_FROM")

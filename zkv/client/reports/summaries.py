@@ -1,4 +1,4 @@
-"""Lets SUMMARIZE give no least or greatest value of JSON, which DuckDB would order by its text."""
+"""Lets SUMMARIZE give no bounds or distinct count of JSON, which DuckDB would compare by its text."""
 
 from typing import Final
 
@@ -6,7 +6,8 @@ from zkv.client.reports.plans import Node, nodes
 from zkv.client.reports.syntax_trees import Syntax
 
 _BOUNDS: Final = ", ".join(
-    rf"CASE WHEN NOT regexp_matches(column_type, '(^| )JSON\b') THEN {name} END AS {name}" for name in ("min", "max")
+    rf"CASE WHEN NOT regexp_matches(column_type, '(^| )JSON\b') THEN {name} END AS {name}"
+    for name in ("min", "max", "approx_unique")
 )
 
 
@@ -16,7 +17,7 @@ def is_summary(parsed: Node) -> bool:
 
 
 def without_bounds_of_json(syntax: Syntax, query: str) -> str:
-    """Return a query whose summaries have NULL as the `min` and `max` of each column with JSON."""
+    """Return a query whose summaries have NULL as the `min`, `max` and `approx_unique` of each column with JSON."""
     tree = syntax.tree(query)
     for select in [one for one in nodes(tree) if is_summary(one.get("from_table") or {})]:
         inner = select.copy()

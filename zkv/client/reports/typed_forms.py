@@ -14,13 +14,16 @@ from typing import Final
 from zkv.client.reports.casts import INTEGERS, is_bare_decimal, precisions
 from zkv.client.reports.decimals import Digits
 from zkv.client.reports.expressions import constants, scalars, type_of, uncast
+from zkv.client.reports.generated_values import failing_if
 from zkv.client.reports.plans import Binder, Node, Values, bound, nodes
 from zkv.client.reports.syntax_trees import OPERAND, Syntax
 from zkv.errors import InvalidRequest
 
-LONG_TEXT: Final = "zkv: too many places in "
+LONG_TEXT: Final = "zkv: too many places"
+TINY_FLOAT: Final = "zkv: too small"
 TEXT_PLACES: Final = 9  # a product of three such numbers still has room for 11 digits before the point
-_FLOAT_PLACES: Final = 12
+FLOAT_PLACES: Final = 12
+_SMALL_FLOAT: Final = 1e-6  # these places hold at least 7 digits of any float from here on
 _SUM_OF_INTEGERS: Final = "DECIMAL(28,0)"
 
 
@@ -40,8 +43,11 @@ def with_exact_casts(binder: Binder, query: str, values: Values) -> str:
     tree = syntax.tree(query)
     syntax.keep_names(tree, is_bare_cast)
     operands = _bound_forms(binder, tree, values, lambda own: [one["child"] for one in nodes(own) if is_bare_cast(one)])
-    for cast, found in reversed(list(zip(filter(is_bare_cast, nodes(tree)), operands, strict=True))):
-        forms = set(map(_exact_cast, found))
+    casts, rounded = list(filter(is_bare_cast, nodes(tree))), set(map(_rounded_operand, nodes(tree)))
+    names = list(map(syntax.unqualified_name, casts))  # a cast that GROUP BY repeats needs one form in both places
+    unrounded = {name for name, cast in zip(names, casts, strict=True) if id(cast) not in rounded}
+    for cast, name, found in reversed(list(zip(casts, names, operands, strict=True))):
+        forms = {_exact_cast(one, is_rounded=name not in unrounded) for one in found}
         form = forms.pop() if len(forms) == 1 else _checked_cast(f"{OPERAND}::VARCHAR")
         syntax.replace(cast, form.format(cast="TRY_CAST" if cast["try_cast"] else "CAST"), cast["child"])
     return syntax.text(tree)
@@ -85,14 +91,25 @@ def _by_marks(plan: object) -> dict[object, list[Node]]:
     return found
 
 
-def _exact_cast(operand: Node) -> str:
+def _rounded_operand(parsed: Node) -> int | None:
+    """Return the `id` of what a call of `round` cuts to fewer places than the cast of a float keeps."""
+    if parsed.get("function_name", "").lower() != "round":
+        return None
+    operand, *places = (one["expression"] for one in parsed["arguments"])
+    texts = [str(one.get("literal", {}).get("text")) for one in places]
+    return id(operand) if all(one.isdecimal() and int(one) < FLOAT_PLACES for one in texts) else None
+
+
+def _exact_cast(operand: Node, *, is_rounded: bool) -> str:
     kind = "".join(scalars(type_of(operand)))
     if kind == "DECIMAL":
         return OPERAND
     if kind in (*INTEGERS, "BOOLEAN", "NULL"):
         return f"{{cast}}({OPERAND} AS {_SUM_OF_INTEGERS if 'HUGE' in kind else _type(0)})"
     if kind in ("DOUBLE", "FLOAT"):  # further digits are an effect of the binary form
-        return f"{{cast}}(printf('%.{15 if kind == 'DOUBLE' else 6}g', {OPERAND}) AS {_type(_FLOAT_PLACES)})"
+        text, decimal = f"printf('%.{15 if kind == 'DOUBLE' else 6}g', {OPERAND})", _type(FLOAT_PLACES)
+        is_tiny = f"abs(zkv_text::DOUBLE) < {_SMALL_FLOAT} AND {_changes(decimal)}"
+        return f"{{cast}}({text} AS {decimal})" if is_rounded else _cast_unless(is_tiny, TINY_FLOAT, text, decimal)
     if kind == "VARCHAR" and (places := sum(one.places for one in precisions(operand))):
         return f"{{cast}}({OPERAND} AS {_type(places)})"
     return _checked_cast(f"({OPERAND} ->> '$')" if kind == "JSON" else f"{OPERAND}::VARCHAR")
@@ -102,9 +119,18 @@ def _checked_cast(text: str) -> str:
     """Return a cast that fails with `LONG_TEXT` where it would round a text."""
     kind = _type(TEXT_PLACES)
     is_long = rf"""CASE WHEN zkv_text ILIKE '%e%'
-        THEN TRY_CAST(zkv_text AS DOUBLE) <> TRY_CAST(zkv_text AS {kind})::VARCHAR::DOUBLE
+        THEN {_changes(kind)}
         ELSE regexp_matches(zkv_text, '^[-+_\s\d]*\.\d{{{{{TEXT_PLACES},}}}}[1-9]\d*\s*$') END"""
-    value = f"CASE WHEN {is_long} THEN ('{LONG_TEXT}' || zkv_text)::{kind} ELSE {{cast}}(zkv_text AS {kind}) END"
+    return _cast_unless(is_long, LONG_TEXT, text, kind)
+
+
+def _changes(kind: str) -> str:
+    return f"TRY_CAST(zkv_text AS DOUBLE) <> TRY_CAST(zkv_text AS {kind})::VARCHAR::DOUBLE"
+
+
+def _cast_unless(condition: str, mark: str, text: str, kind: str) -> str:
+    """Return a cast of a text that fails with the mark if the condition holds. That names the text `zkv_text`."""
+    value = f"CASE WHEN {failing_if(condition, mark)} THEN {{cast}}(zkv_text AS {kind}) END"
     return f"list_transform([{text}], lambda zkv_text: {value})[1]"
 
 

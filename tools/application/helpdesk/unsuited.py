@@ -30,6 +30,7 @@ from tools.application.reports.stores import SHARDS, split_tenants
 from tools.harness import Bench, Remote, Sources, benchmark
 from tools.harness.stores import TIMEOUT_S
 from tools.harness.usage import usage_of, wait_until_quiet
+from zkv.core.client import admin
 from zkv.core.formats.tenants import partition_of
 
 _LOADS: Final = ("script", "tenants", "large", "written", "followed")
@@ -161,7 +162,8 @@ class Side:
         data = shutil.copytree(filled, self._bench.directory(), dirs_exist_ok=True)
         self._cluster = self._bench.cluster(data=data)
         self._cluster.wait_until_whole()
-        self._bench.run(self._cluster, "upgrade", "finish")
+        if hasattr(admin, "finish_upgrade"):  # the last release lacks it
+            self._bench.client(self._cluster).ask(admin.finish_upgrade()).result()
 
     def split(self, shards: int) -> None:
         """Divide the tenants among this many shards."""

@@ -11,6 +11,7 @@ from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.raft.ready import Timing
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.lab.bench.peers.zkv_builds import is_compiled
+from zkv.lab.links import HostLink
 from zkv.lab.loads.driver import Document
 from zkv.lab.sim.environment.network import CALM
 from zkv.lab.sim.environment.storage import DiskSpeed
@@ -22,13 +23,16 @@ from zkv.lab.sim.testbed import Testbed
 
 
 class CalmCluster:
-    def __init__(self, seed: int = 1, gateways: int = 2) -> None:
+    def __init__(self, seed: int = 1, gateways: int = 2, link: HostLink | None = None) -> None:
+        """`link` is that of `client`."""
         self.world = world = World(seed)
         swarm = replace(draw(world.rng, ()), kinds=(), weather=CALM, disk=DiskSpeed(), drift=0, timing=Timing())
         testbed = Testbed(world, swarm, nodes=3, coordinators=1)
         self.cluster = testbed.cluster
         self.cluster.start()
         assert world.run(30 * SECOND, testbed.all_led)
+        if link is not None:
+            self.cluster.network.shape(link, "loads")
         self.processes = GatewayProcesses(world, Report(1), testbed.new_program, gateways, ["mongo"])
         self.processes.wait_until_serving()
         self.client = self.processes.driver.client

@@ -156,6 +156,21 @@ def test_operations_on_a_key_keep_their_order_across_parts(site: Site) -> None:
     assert site.ask(ops.get_entry(b"ttl", table=TABLE)).ttl_s > 50
 
 
+@pytest.mark.parametrize(("rows", "result"), [(0, type(None)), (1, Conflict)])
+def test_range_is_checked_after_writes_outside_it(site: Site, rows: int, result: type) -> None:
+    site.rows()
+    site.other.router.endpoints.distance_ms = 500
+    assert type(site.commit([Put(b"u", b"")], reads=(Put(b"a", b""), CheckRange(b"u", b"v", rows, 0)))) is result
+    assert len(site.rows()) == (0 if rows else 2)
+
+
+def test_distant_client_commits_whole_what_cannot_be_cut(site: Site) -> None:
+    site.rows()
+    site.other.router.endpoints.distance_ms = 500
+    assert site.commit([Put(b"u", b"")], reads=(Delete(b"a"), CheckRange(b"a", b"b", 0, 0))) is None
+    assert site.rows() == {b"u": b""}
+
+
 def test_reads_alone_are_validated_in_slices(site: Site) -> None:
     site.commit(PUTS[:30])
     checks = tuple(CheckVersion(put.key, site.ask(ops.get_entry(put.key, table=TABLE)).version) for put in PUTS[:30])
@@ -215,7 +230,7 @@ def test_limits_are_named_before_any_part_is_sent(site: Site, monkeypatch: pytes
     many = [Put(b"%d" % number, b"") for number in range(limits.BATCH_OPERATIONS_MAX)]
     errors: list[ZkvError] = [
         site.commit([*many, Append(b"log/", b"")]),
-        site.commit([*many, CheckRange(b"a", b"b", 0, 0)]),
+        site.commit([*many, CheckRange(b"9", b"b", 0, 0)]),
         site.commit([PutIf(b"k", b"", 0)] * (limits.BATCH_OPERATIONS_MAX + 1)),
     ]
     assert all(str(limits.BATCH_OPERATIONS_MAX) in error.what for error in errors)

@@ -1,4 +1,4 @@
-"""A read or write builds indexes only for a short time."""
+"""A read or write builds indexes only for a limited number of documents."""
 
 from functools import partial
 from typing import Any
@@ -62,11 +62,19 @@ def test_a_query_that_needs_a_long_build_is_refused_at_once(shop: Shop, index: A
     assert len(users.find(filter, hint=hint).to_list()) == 1
 
 
+def test_a_distant_write_builds_the_index_of_a_small_collection(shop: Shop) -> None:
+    process(shop).delete_one({"email": "u0"})
+    shop.memory.before = lambda request: shop.wait(0.3)
+    users = process(shop, Index("email", unique=True))
+    users.insert_one(User("a"))
+    assert names(users) == ["_id_", "email_1"]
+
+
 def test_each_second_none_continues_a_long_build(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     users = process(shop, Index("phone", unique=True))
     users.ensure_indexes()
     users.insert_one(User("a"))
-    monkeypatch.setattr("zkv.documents.store.index_builds.build_leases.CALL_BUILD_MS", -1)
+    monkeypatch.setattr("zkv.documents.store.index_builds.build_leases.CALL_BUILD_DOCUMENTS", 4)
     refusals = []
     while len(refusals) < 20 and users.count_documents({"phone": None}) == 1:
         try:

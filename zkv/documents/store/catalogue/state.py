@@ -100,7 +100,7 @@ class StoreState(NamedTuple):
     collation: Collation | None = None
     is_on_snapshot: bool = False
     reads: Reads | None = None  # gets what the queries of the command read
-    builds_until_ms: int | None = None  # see `index_builds.build_leases.within_call`
+    builds_within_call: bool = False  # see `index_builds.build_leases.within_call`
     given_disk: Disk | None = None  # in place of that of the environment
     allows_disk: bool = True
     fills_timestamps: bool = True  # an insert or a replacement stores the time in place of Timestamp(0, 0)

@@ -1,9 +1,8 @@
 """Lets one client at a time work on an index build, and shows its progress to all others in the value of its lease."""
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from zkv.core.access.rules import Right
-from zkv.core.client.steps import Pause
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.access_rights import Authority
 from zkv.documents.store.catalogue.catalogue import rows_with_prefix
@@ -16,8 +15,9 @@ from zkv.documents.store.layout.keys import CATALOGUE_LEASES, index_number_bytes
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 
-CALL_BUILD_MS = 2_000  # after this time, a read or write begins no further page of a build
-_PAUSE_S: Final = 0.05
+# After so many documents, a read or write begins no further page of a build. A limit in time would refuse a distant
+# client what a near one may do.
+CALL_BUILD_DOCUMENTS = 50_000
 
 
 class OtherBuilder(Exception):
@@ -25,7 +25,7 @@ class OtherBuilder(Exception):
 
 
 class LongBuild(DocumentError):
-    """A build takes longer than a read or write may wait."""
+    """A build has more documents than a read or write may wait for."""
 
     def __init__(self, namespace: Namespace) -> None:
         what = f"this call needs an index of {namespace} whose build takes too long for it; run `zkv migrate`"
@@ -34,7 +34,7 @@ class LongBuild(DocumentError):
 
 def within_call(state: StoreState) -> StoreState:
     """Return the state for builds that are part of a read or write. They raise LongBuild, and keep their progress."""
-    return state._replace(builds_until_ms=state.environment().now_ms + CALL_BUILD_MS)
+    return state._replace(builds_within_call=True)
 
 
 class BuildProgress(NamedTuple):
@@ -56,23 +56,9 @@ class BuildLease(Lease):
         self._build = build
         self._namespace = collection.namespace
 
-    @property
-    def _is_late(self) -> bool:
-        until_ms = self._state.builds_until_ms
-        return until_ms is not None and self._state.environment().now_ms > until_ms
-
-    def wait(self) -> Steps[None]:
-        """Wait until the lease is released or has expired. Raises LongBuild."""
-        while self._state.builds_until_ms is not None and (yield from self.is_held()):
-            if self._is_late:
-                raise LongBuild(self._namespace)
-            yield Pause(_PAUSE_S)
-        if self._state.builds_until_ms is None:
-            yield from super().wait()
-
     def hold(self, collection: Collection) -> Steps[None]:
         """Take or renew the lease with the present progress, if that is due. Raises OtherBuilder or LongBuild."""
-        if self.done and self._is_late and self._state.transaction is None:
+        if self._is_long(self.done) and self._state.transaction is None:
             yield from self.release()
             raise LongBuild(self._namespace)
         if not self.is_due:
@@ -81,7 +67,10 @@ class BuildLease(Lease):
         total = max(self.done, len(indexes) * (yield from OpenCollection(collection).documents()))
         progress = BuildProgress(*collection.namespace, indexes, self.done, total)
         if not (yield from self.take(encode(progress._asdict()))):
-            raise OtherBuilder
+            raise LongBuild(self._namespace) if self._is_long(total) else OtherBuilder
+
+    def _is_long(self, documents: int) -> bool:
+        return self._state.builds_within_call and documents >= CALL_BUILD_DOCUMENTS
 
 
 def running_builds(authority: Authority) -> Steps[list[BuildProgress]]:

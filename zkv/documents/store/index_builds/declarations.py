@@ -239,7 +239,7 @@ class Declarations:
             advice = "stop the old release, and run `zkv migrate --old-release-stopped`"
             raise DocumentError(f"{what}; {advice}", Code.CannotCreateIndex)
         count = yield from OpenCollection(collection).documents()
-        if count >= LARGE_DOCUMENTS and state.builds_until_ms is not None:
+        if count >= LARGE_DOCUMENTS and state.builds_within_call:
             if is_missing or has_earlier_model:
                 raise LongBuild(self._namespace)
             return  # no model has recorded its readings for this index, so nothing shows that they have changed

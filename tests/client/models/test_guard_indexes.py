@@ -6,7 +6,7 @@ from uuid import UUID
 
 import pytest
 from bson import Decimal128
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, Field, create_model
 
 import zkv
 from tests.client.models.memory_database import build_guard_indexes, database
@@ -161,6 +161,22 @@ def test_reader_uses_the_guard_indexes_of_a_writer() -> None:
     writes = len(shop.memory.writes)
     assert examined(tickets.find(CASES["partial"].filter)) == 0
     assert len(shop.memory.writes) == writes
+
+
+@pytest.mark.parametrize("is_migrated", [False, True])
+def test_each_declared_index_gets_its_guard_indexes(is_migrated: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    names = [f"field{number}" for number in range(20)]
+    model = create_model("Wide", id=int, rank=int, **dict.fromkeys(names, (int, 0)))
+    indexes = [zkv.Index([("rank", 1), (name, 1)]) for name in names]
+    monkeypatch.setattr("zkv.documents.store.index_builds.guard_builds._MANY_DOCUMENTS", 3)
+    things = database(Shop()).collection("things", model, indexes=indexes)
+    if is_migrated:
+        things.raw.insert_one({"_id": 9, "rank": 9, **dict.fromkeys(names, 0)})
+    things.insert_many(model(id=id, rank=id) for id in range(3))
+    if is_migrated:
+        build_guard_indexes(things, prune=True)
+    for name in names:
+        assert examined(things.find(sort=[("rank", 1), (name, 1)], limit=1)) == 1
 
 
 def test_migration_builds_guard_indexes_and_prunes_those_of_other_models() -> None:

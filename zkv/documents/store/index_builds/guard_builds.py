@@ -16,7 +16,7 @@ from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.builds import add_to_empty, await_build, begin_build, remove
 from zkv.documents.store.index_builds.declarations import has_documents
-from zkv.documents.store.indexes.guard_indexes import GUARD_INDEXES_MAX, GUARD_PREFIX, guard_index
+from zkv.documents.store.indexes.guard_indexes import FURTHER_GUARD_INDEXES_MAX, GUARD_PREFIX, guard_index
 from zkv.documents.store.indexes.specs import numbered
 from zkv.documents.store.layout import requests
 from zkv.documents.store.layout.collection import GUARD_FIELDS, Collection, Index, Namespace
@@ -25,7 +25,6 @@ from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.planning.other_forms import usual_guard_indexes
 from zkv.errors import AccessDeniedError, NoSuchTenant, OutOfDiskSpace, QuotaExceeded, ZkvError
 
-_USUAL_MAX: Final = GUARD_INDEXES_MAX // 2  # the rest is for queries, and for another release
 _MANY_DOCUMENTS: Final = 200  # no request waits until so many are indexed
 _UNASKED: Final = "unasked "  # before the name in a key of `Form.postponed`: no query has needed this index yet
 _LACKED: Final = DECLARED + b"guard "  # before the name in the key of a record; its value is the deviation's path
@@ -43,7 +42,9 @@ def build_guard_index(
         if {one.guard.name for one in wanted} <= {one.name for one in collection.indexes if one.is_ready}:
             return True
         if not (yield from has_documents(state, collection, {}, _MANY_DOCUMENTS)):
-            return (yield from _build(state, namespace, list({one.guard.name: one.guard for one in wanted}.values())))
+            indexes = list({one.guard.name: one.guard for one in wanted}.values())
+            most = len(usual_guard_indexes(form, collection)) + FURTHER_GUARD_INDEXES_MAX
+            return (yield from _build(state, namespace, indexes, most))
         yield from _record_lack(state, collection, form, wanted)
     except _CANNOT_WRITE:
         pass
@@ -55,7 +56,7 @@ def build_guard_index(
 def postpone_usual(form: Form, collection: Collection) -> None:
     """Add the missing guard indexes of usual queries to `Form.postponed`. A read-only user cannot build them."""
     existing = _guards_of(collection)
-    for index in usual_guard_indexes(form, collection)[:_USUAL_MAX]:
+    for index in usual_guard_indexes(form, collection):
         key = (collection.id, _UNASKED + index.name)
         if index.name not in existing and key not in form.unbuildable:
             form.postponed[key] = WantedGuard(index)
@@ -64,7 +65,7 @@ def postpone_usual(form: Form, collection: Collection) -> None:
 def add_usual_to_empty(state: StoreState, namespace: Namespace, form: Form) -> Steps[None]:
     """Add the guard indexes of usual queries to a collection that this transaction has just created."""
     collection = yield from state.catalogue.find(namespace)
-    if collection is not None and (usual := usual_guard_indexes(form, collection)[:_USUAL_MAX]):
+    if collection is not None and (usual := usual_guard_indexes(form, collection)):
         yield from add_to_empty(state, collection, usual)
 
 
@@ -81,13 +82,14 @@ def renew_guard_indexes(state: StoreState, namespace: Namespace, forms: Sequence
         collection = yield from state.catalogue.current(namespace)
         if collection is None:
             return
-        needed = yield from _recorded(collection, forms, prune=prune)
-        needed |= {one.name: one for form in forms for one in usual_guard_indexes(form, collection)}
+        needed = {one.name: one for form in forms for one in usual_guard_indexes(form, collection)}
+        most = len(needed) + FURTHER_GUARD_INDEXES_MAX
+        needed |= yield from _recorded(collection, forms, prune=prune)
         others = [one for one in _guards_of(collection).values() if one.name not in needed and one.is_ready]
-        must_drop = others and (prune or len(needed) + len(others) > GUARD_INDEXES_MAX)
+        must_drop = others and (prune or len(needed) + len(others) > most)
         if not must_drop or (yield from remove(state, collection, others, [])):
             with suppress(*_CANNOT_WRITE):
-                yield from _build(state, namespace, list(needed.values()))
+                yield from _build(state, namespace, list(needed.values()), most)
             return
 
 
@@ -123,7 +125,8 @@ def _guards_of(collection: Collection) -> dict[str, Index]:
     return {one.name: one for one in collection.indexes if one.fields == GUARD_FIELDS}
 
 
-def _build(state: StoreState, namespace: Namespace, indexes: Sequence[Index]) -> Steps[bool]:
+def _build(state: StoreState, namespace: Namespace, indexes: Sequence[Index], most: int) -> Steps[bool]:
+    """Build the indexes, until the collection has `most` guard indexes. Returns whether it has them all."""
     for _ in attempts():
         collection = yield from state.catalogue.current(namespace)
         if collection is None:
@@ -131,7 +134,7 @@ def _build(state: StoreState, namespace: Namespace, indexes: Sequence[Index]) ->
         guards, first = _guards_of(collection), collection.next_index
         missing = [one for one in indexes if one.name not in guards]
         unready = [guards[one.name] for one in indexes if one.name in guards and not guards[one.name].is_ready]
-        if added := missing[: GUARD_INDEXES_MAX - len(guards)]:
+        if added := missing[: max(0, most - len(guards))]:
             added = [numbered(collection._replace(next_index=at), one) for at, one in enumerate(added, first)]
             yield from begin_build(state, collection, [one._replace(build=first) for one in added])
         elif unready:

@@ -11,7 +11,9 @@ from zkv.documents.store.layout.bson_codec import decode
 from zkv.documents.store.layout.collection import GUARD_FIELDS, Index
 
 GUARD_PREFIX: Final = "zkv_guard_"
-GUARD_INDEXES_MAX: Final = 16  # of one collection, because each write tests their filters
+# A collection has so many beside the usual ones of its indexes, for other queries and for another release. Each write
+# tests the filters of all.
+FURTHER_GUARD_INDEXES_MAX: Final = 16
 
 
 @lru_cache(256)

@@ -4,14 +4,14 @@ One plan is the leader, by which the query reads. As long as most of its documen
 much cheaper, and nothing more is measured. Reads that give no result are its waste. Each time that the waste has grown
 by half, the contest probes all plans, with an effort in proportion to the waste. It reads index entries first, because
 they are cheap, and a range that ends has a known cost. For a query with a limit, it also tests documents of the plan
-that could reach the limit first.
+that could reach the limit first. A leader that will reach it for less than these probes would cost is left alone.
 
 Probes only choose the plan. No result depends on them, so they need not show the same moment as the query.
 """
 
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from math import inf
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each
@@ -25,6 +25,8 @@ from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.probes import Cost, Probe, cost_of
 from zkv.documents.store.sources.dropped_collection_checks import ChangedCollection, OpenCollection
 from zkv.documents.store.sources.sources import IdSource
+
+_SORT_STAKE: Final = 4  # a leader that sorts shows its cost only at its end, so a rival may cost so much more
 
 
 class Goal(NamedTuple):
@@ -57,6 +59,7 @@ class Contest:
         self._read = 0
         self._entries = 0
         self._found = 0  # by the leader
+        self._rest = inf  # its cost up to the limit, at the rate of its last page
         query = _shape(goal.filter), tuple(goal.sort), goal.results == inf
         self._shape = collection.id, query, tuple([one.number for plan in plans for one in plan.indexes])
         known = state.client.plans.find(self._shape)
@@ -76,12 +79,12 @@ class Contest:
     @property
     def is_due(self) -> bool:
         """Whether the running plan has read so much without getting results that it needs a `review`."""
-        return self._waste >= self._next_waste and 3 * self._waste >= self._spent
+        return self._waste >= self._next_waste and 3 * self._waste >= self._spent and not self._is_near_limit
 
     @property
     def page_rows(self) -> int:
         """How many documents the running plan may read in its next page, before the contest looks at it again."""
-        until_due = min(self._next_waste - self._waste, limits.PAGE_ROWS)
+        until_due = min(max(self._next_waste - self._waste, self._rest if self._is_near_limit else 0), limits.PAGE_ROWS)
         return int(max(until_due, self._found, self._spent // 4, 0 if self._spent else limits.TRIAL_ROWS, 1))
 
     def open(self) -> Steps[None]:
@@ -97,6 +100,7 @@ class Contest:
     def begin_again(self) -> None:
         """Reset the leader's counts, because it reads from its start again."""
         self._read = self._entries = self._found = 0
+        self._rest = inf
 
     def add_page(self, documents: int, entries: int, found: int) -> None:
         """Record that the leader has read these numbers of documents and entries, and `found` that many matches.
@@ -105,6 +109,8 @@ class Contest:
         is forgotten once it has wasted far more than when it won.
         """
         self._read, self._entries, self._found = self._read + documents, self._entries + entries, self._found + found
+        has_rate = found and self._goal.results != inf and self._streams(self.leader)
+        self._rest = cost_of(documents, entries) * (self._goal.results - self._found) / found if has_rate else inf
         if self._probes:
             self._state.client.plans.learn(self._shape, Winner(self._leader, self._waste))
         elif self._known is not None and self._waste > limits.REPLAN_FACTOR * (self._known.waste + 1):
@@ -142,18 +148,26 @@ class Contest:
     def _waste(self) -> int:
         return int(self._spent - min(self._found, self._goal.results))
 
+    @property
+    def _is_near_limit(self) -> bool:
+        """Whether the leader's rest costs no more than a review, which spends about its waste on each plan."""
+        return self._rest <= len(self._plans) * self._waste
+
+    def _streams(self, plan: Plan) -> bool:
+        return plan.is_sorted or not self._goal.sort
+
     def _begin(self) -> list[Probe]:
-        run_all, has_sort = self._state.run_all, bool(self._goal.sort)
         self._probes = self._probes or [
-            Probe(plan, self._opened, run_all, streams=plan.is_sorted or not has_sort) for plan in self._plans
+            Probe(plan, self._opened, self._state.run_all, streams=self._streams(plan)) for plan in self._plans
         ]
         return self._probes
 
     def _decide(self, depth: int, stake: int) -> Steps[None]:
         """Probe all plans `depth` steps ahead, and change the leader if another plan is cheaper.
 
-        A rival also wins if it surely costs no more than `stake`, and the leader may cost more than the rival. If the
-        collection turns out to have changed, the leader stays, and no further review becomes due.
+        A rival also wins if it surely costs no more than `stake`, and the leader may cost more than the rival. A leader
+        that needs its whole range for any result raises the stake. If the collection turns out to have changed, the
+        leader stays, and no further review becomes due.
         """
         self._begin()
         try:
@@ -161,6 +175,8 @@ class Contest:
             yield from self._read_documents(stake // 2)
             costs = self._costs()
             own, best = costs[self._leader], min(range(len(costs)), key=lambda place: costs[place].high)
+            if self._probes[self._leader].reads_all_first and self._goal.results != inf:
+                stake *= _SORT_STAKE
             is_cheaper = costs[best].high < max(own.low, min(own.high, stake + 1))
             if own.low == inf:  # a union replaces the leader
                 best = min(range(len(costs)), key=lambda place: (min(costs[place].high, stake), costs[place].low))
@@ -189,7 +205,11 @@ class Contest:
         return costs
 
     def _read_entries(self, depth: float) -> Steps[None]:
-        """Probe the entries of all plans side by side, but none further than the cost of a plan that has ended."""
+        """Probe the entries of all plans side by side, but none further than the cost of a plan that has ended.
+
+        A step of a plan that sorts or tests its entries has several of them. So `depth` also limits the entries.
+        """
+        entries = depth + self._spent
         starts = [self._spent if place == self._leader else 0 for place in range(len(self._probes))]
         while True:
             ahead = [(probe, len(probe.steps) - start) for probe, start in zip(self._probes, starts, strict=True)]
@@ -198,7 +218,7 @@ class Contest:
             reads = [
                 probe.read_entries(int(depth - steps))
                 for probe, steps in ahead
-                if probe.is_by_entries and probe.has_more and steps < depth
+                if probe.is_by_entries and probe.has_more and steps < depth and probe.opened.keys_examined < entries
             ]
             reads += [probe.read_size() for probe in self._probes if probe.lacks_size]
             if not reads:

@@ -72,6 +72,11 @@ class Probe:
         """The number of different documents that the probe has found so far."""
         return len(self._ids)
 
+    @property
+    def reads_all_first(self) -> bool:
+        """Whether the plan gives its first result only after its last entry, because it sorts documents or entries."""
+        return not self.streams or any(scan.skipped_fields for scan in self.plan.scans)
+
     def excludes(self, encoded_id: bytes) -> bool:
         """Whether the probe has read the whole plan without meeting this document, which therefore cannot match."""
         return self.is_complete and encoded_id not in self._ids
@@ -124,7 +129,8 @@ class Probe:
     def cost(self, start: int, found: int, wanted: float, verdict: Verdict) -> Cost:
         """Estimate the cost of `wanted` further results, after `start` steps that have given `found` results.
 
-        For many results, the estimate assumes that each costs as much as the first TRIAL_RESULTS did on average.
+        For many results, the estimate assumes that each costs as much as the first TRIAL_RESULTS did on average. If
+        fewer are known yet, a quarter of them suffices.
         """
         known = max(0, len(self.steps) - start)
         whole = Cost(known, known if self.is_complete else inf)
@@ -144,8 +150,9 @@ class Probe:
             before += not one and before == place - 1
             possible, sure = possible + (matches is not False), sure + (matches is True)
             low = min(low, place) if possible >= wanted else inf
-            high = min(high, before + (place - before) * wanted / sample) if sure >= sample else inf
-            if max(low, high) < inf:
+            if matches and sure <= sample and 4 * sure >= sample:
+                high = before + (place - before) * wanted / sure
+            if low < inf and sure >= sample:
                 break
         low = min(low, known + max(0, wanted - possible), whole.high)
         return Cost(low, min(max(low, high), whole.high))

@@ -9,6 +9,7 @@ import zkv
 from tests.client.fake_server import open_lane
 from tests.client.interrupts import is_interrupted
 from zkv.client import runners
+from zkv.core.client.changefeeds.follower import Follower
 from zkv.core.client.router import Router
 from zkv.core.client.shortcut import UNUSUAL, Handover, Shortcut
 from zkv.core.client.steps import Together, result_of
@@ -70,6 +71,17 @@ def test_documents_of_an_app_need_no_router(client: zkv.Client, routed: list[obj
         people.insert_one({"age": 1})
         app.transact(celebrate)
         assert [one["age"] for one in people.find({"age": {"$in": [2, 3]}}, sort=[("age", 1)])] == ages
+    assert routed == []
+
+
+def test_refresh_of_one_collection_needs_no_router(client: zkv.Client, routed: list[object]) -> None:
+    client.app("lanes").collection("first").insert_one({})
+    follower, key = Follower(keep_s=300, timeout_s=20), b"0" * 16 + b"/d1"
+    runners.run(client.ask, follower.follow([key[:16]]))
+    client.put(key, b"", table="documents")
+    routed.clear()
+    for keys in ([key], []):
+        assert [change.key for change in runners.run(client.ask, follower.refresh())] == keys
     assert routed == []
 
 

@@ -33,7 +33,7 @@ FAULTS = (
         "report does not wait until all shards are resolved",
         "112",
         "a report has half of a transfer",
-        Edit(_FEED, "self._has_news = self._has_news or bool(changes)", "pass"),
+        Edit(_FEED, "self._has_news = True", "pass"),
     ),
     _tested(
         "copy takes changes ahead of its scan",

@@ -89,6 +89,22 @@ class Run:
             assert all(count >= before[key] for key, (_, count) in copy.items())
             self.seen["cuts"] += 1
 
+    async def query(self, tenant: int) -> None:
+        """Follow one collection within limits, as the copy of a query does."""
+        key = document(tenant)
+        while not self.is_over:
+            with suppress(HistoryGone, *TEMPORARY):
+                follower = Follower(keep_s=300, timeout_s=1, held_bytes=1_000)
+                await self.shop.steps(follower.follow([collection(tenant)]))
+                _, count = numbers(await self.client.get(key, table=DOCUMENTS))
+                while not self.is_over:
+                    with suppress(*TEMPORARY):
+                        before, changes = self.acknowledged[key], await self.shop.steps(follower.refresh())
+                        count = max([count, *[numbers(change.value)[1] for change in changes]])
+                        assert count >= before or not follower.is_current
+                        self.seen["queries"] += follower.is_current
+                    await self.pause(0.2)
+
     async def watch(self, tenant: int, *, times: bool) -> None:
         """Resume after pauses. Each count must follow the last one, unless the loss was told."""
         cursor, last = None, None
@@ -119,7 +135,7 @@ class Run:
     async def run(self) -> None:
         watchers = [self.watch(tenant, times=times) for tenant in COUNTERS for times in (True, False)]
         writers = [self.transfer(), self.transfer(), *map(self.count, COUNTERS), self.fill_history()]
-        await asyncio.gather(*writers, *watchers, self.report(), self.reshape())
+        await asyncio.gather(*writers, *watchers, self.report(), self.query(2), self.query(3), self.reshape())
 
 
 def numbers(value: bytes | None) -> tuple[int, int]:
@@ -156,3 +172,4 @@ def test_copies_keep_their_sum_and_watchers_miss_nothing(seed: int) -> None:
         shop.processes.wait_for(running)
         shop.processes.end([])
     assert run.seen.keys() >= {"cuts", "changes"}
+    assert run.seen["queries"]

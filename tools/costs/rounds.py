@@ -19,6 +19,7 @@ from tools.costs.bulk import BulkLoad, bulk_loads
 from tools.costs.cluster import ADDRESS, Cluster
 from tools.costs.counter import BytecodeCounter, uncounted
 from tools.costs.loads import Load, prepare
+from tools.costs.refreshes import refresh_loads
 from tools.costs.table import Profiles
 from tools.costs.transactions import transaction_loads
 
@@ -49,6 +50,8 @@ async def run_loads(cluster: Cluster, counter: BytecodeCounter) -> Profiles:
     for name, load in (await page_loads(client)).items():
         profiles[name] = await _usual_round(load, cluster, counter, bursts=1)
     for name, load in (await tenant_loads(client)).items():
+        profiles[name] = await _usual_round(load, cluster, counter, bursts=1)
+    for name, load in (await refresh_loads(client)).items():
         profiles[name] = await _usual_round(load, cluster, counter, bursts=1)
     return {**profiles, "a second of rest": rest}
 

@@ -5,6 +5,8 @@ from collections.abc import Callable
 import pytest
 from msgspec import structs
 
+from tests.core.node.app_users import OWN
+from tests.core.node.followed_nodes import turn_of_refresh
 from tests.core.node.requests import results
 from tests.core.node.shard_clocks import batch
 from tests.core.node.single_turns import READ, TrioIo, at_rest, put, settled
@@ -124,6 +126,9 @@ READS: dict[str, Callable[[], str]] = {
     "after a large row": read_after_a_large_row,
     "large value": read_of_a_large_value,
     "slow disk": read_from_a_slow_disk,
+    "refresh at a follower": lambda: turn_of_refresh(at_leader=False),
+    "refresh without a lease": lambda: turn_of_refresh(lease_reads=False),
+    "refresh with a change": lambda: turn_of_refresh(Put(OWN + b"/d1", b"")),
 }
 
 

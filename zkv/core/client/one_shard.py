@@ -5,7 +5,8 @@ from collections.abc import Sequence
 from operator import attrgetter, itemgetter
 from typing import Any, Final
 
-from zkv.core.client.request import READ, SCAN, WRITE, AtomicRequest, KeyRequest
+from zkv.core.client.changefeeds.changefeed import ChangeWindow
+from zkv.core.client.request import READ, SCAN, WATCH, WRITE, AtomicRequest, KeyRequest
 from zkv.core.client.routes import Routes, TableRoutes
 from zkv.core.client.scan import bounds, owner
 from zkv.core.client.shard_lookup import extent
@@ -24,7 +25,7 @@ _SECOND: Final = itemgetter(1)
 
 
 def shard_of(request: KeyRequest[Any], table: TableRoutes) -> ShardDescriptor | None:
-    """Return the shard of a read of several keys, of the next page of a scan, or of an atomic batch."""
+    """Return the shard of a read of several keys, of the next page of a scan, of a refresh, or of an atomic batch."""
     items: Any = request.items
     if not 0 < len(items) <= KEYS_MAX:
         return None
@@ -33,6 +34,8 @@ def shard_of(request: KeyRequest[Any], table: TableRoutes) -> ShardDescriptor | 
     if request.kind == SCAN:
         low, high = bounds(items[0], table.partitioner)
         return None if high and low >= high else owner(table.shards, low, high, reverse=items[0].reverse)
+    if request.kind == WATCH:
+        return _shard_of_refresh(items[0], table)
     if request.kind == WRITE and type(request) is AtomicRequest and not request.is_part:
         return _shard_of_batch(items, table)
     return None
@@ -67,6 +70,14 @@ def _only_table(named: Sequence[Any], routes: Routes) -> TableRoutes | None:
     if len(named) > KEYS_MAX or len({*map(_FIRST, named)}) != 1:
         return None
     return routes.tables.get(named[0][0])
+
+
+def _shard_of_refresh(window: ChangeWindow, table: TableRoutes) -> ShardDescriptor | None:
+    """Other requests for changes can wait longer than an attempt. So can the first of a follower: it has no table."""
+    if window.wanted is None or window.until:
+        return None
+    info = table.shards[bisect_right(table.starts, window.start) - 1]
+    return None if info.table != window.table or b"" < info.end <= window.start else info
 
 
 def _shard_of_batch(operations: Sequence[AtomicOperation], table: TableRoutes) -> ShardDescriptor | None:

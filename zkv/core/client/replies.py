@@ -207,7 +207,7 @@ class ReplyHandler:
             return NoSuchTable("the table of the changefeed was dropped")
         window = attempt.spans[0][0].request.items[0]
         assert isinstance(window, ChangeWindow)
-        return change_page(window, reply, info, table)
+        return change_page(window, reply, info, table.partitioner)
 
     def _rejected(self, attempt: Attempt, rejection: Rejected, now_ms: int) -> None:
         rule = RULES[rejection.reason]

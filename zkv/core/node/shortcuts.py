@@ -1,8 +1,8 @@
 """Shortcut turns: fast paths for the four most frequent messages, when nothing else happens in a turn (rule 60).
 
-They are a read, a write at the leader, its append at a follower, and the reply to that append. Each class on the way
-has a method for the usual case, named `..._by_shortcut`, beside its general one. The method first checks that the case
-applies, and otherwise changes nothing. The turn then continues as a full one.
+They are a read or an empty refresh, a write at the leader, its append at a follower, and the reply to that append. Each
+class on the way has a method for the usual case, named `..._by_shortcut`, beside its general one. The method first
+checks that the case applies, and otherwise changes nothing. The turn then continues as a full one.
 
 The checks list what is allowed, so a new kind of request, entry or effect gets a full turn. Writes are admitted,
 proposed and applied by the general code, so no rule about them is stated twice. The simulator compares each shortcut

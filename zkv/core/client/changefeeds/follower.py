@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from math import inf
 from operator import attrgetter
-from typing import Any, Final
+from typing import Final
 
 from zkv.core.client.changefeeds.changefeed import Change, ChangePage, ChangeWindow, page_request
 from zkv.core.client.request import Request
@@ -65,6 +65,7 @@ class Follower:
         self._round_trips_max = inf if timeout_s is None and held_bytes is None else ROUND_TRIPS_MAX
         self._table = 0
         self._ranges = [_Range(b"", b"")]
+        self._followed: list[_Range] = []  # those with prefixes
         self._held: list[Change] = []
         self._held_bytes = 0
         self._latest = 0  # the latest time of a change that has arrived
@@ -82,10 +83,11 @@ class Follower:
                 wanted.append(prefix)
         for one in self._ranges:
             _narrow(one, tuple(wanted))
+        self._followed = [one for one in self._ranges if one.prefixes]
         # If the key is followed again, this change would come after a scan, and without the changes in between.
         self._held = [one for one in self._held if one.key.startswith(tuple(wanted))]
         self._held_bytes = _bytes_of(self._held)
-        while new := [one for one in self._ranges if one.prefixes and not one.position]:
+        while new := [one for one in self._followed if not one.position]:
             yield from self._read(new, 0)
 
     def refresh(self) -> Steps[list[Change]]:
@@ -98,17 +100,16 @@ class Follower:
         cut, round_trips = self._latest, 0
         self._begin_pass()
         while self._held_bytes < self._held_bytes_max:
-            followed = [one for one in self._ranges if one.prefixes]
-            if behind := [one for one in followed if not one.is_present]:
+            if behind := [one for one in self._followed if not one.is_present]:
                 until = 0
             elif self._has_partial:  # the other parts of its transaction can have any time, but the next pass has them
                 self._begin_pass()
                 continue
-            elif self._has_news and (behind := [one for one in followed if one.resolved < cut]):
+            elif self._has_news and (behind := [one for one in self._followed if one.resolved < cut]):
                 until = cut
             else:
                 self.is_current, self.time = True, cut
-                taken = self._take(cut)
+                taken = self._take(cut) if self._held else []
                 self._has_news = bool(self._held)
                 return taken
             if round_trips == self._round_trips_max:
@@ -120,7 +121,7 @@ class Follower:
 
     def _begin_pass(self) -> None:
         self._has_partial = False
-        for one in self._ranges:
+        for one in self._followed:
             one.is_present = False
 
     def _take(self, time: int) -> list[Change]:
@@ -131,47 +132,53 @@ class Follower:
 
     def _read(self, ranges: list[_Range], until: int) -> Steps[None]:
         """Ask the first shard of each range for one page, and keep the replies also if another shard fails."""
-        is_one_of_several = len([one for one in self._ranges if one.prefixes]) > 1
-        requests: list[Request[ChangePage]] = []
-        for one in ranges:
-            wanted = Wanted(one.prefixes, self._kinds, is_one_of_several)
-            start = max(one.start, one.prefixes[0])
-            window = ChangeWindow(start, one.end, b"", one.position, self._keep_ms, self._table, wants_times=True)
-            request = page_request(DOCUMENTS, window._replace(until=until, wanted=wanted))
-            request.keeps_headers = True
-            requests.append(request)
-        step: Request[Any] = requests[0] if len(requests) == 1 else Together(requests)
+        is_alone = len(ranges) == 1
+        step = self._request(ranges[0], until) if is_alone else Together([self._request(one, until) for one in ranges])
         answer = yield step if self._timeout_s is None else TimeLimited(step, self._timeout_s)
-        pages: list[ChangePage | ZkvError] = [answer] if len(requests) == 1 else answer
-        for one, page in zip(ranges, pages, strict=True):
+        if is_alone:
+            self._add(ranges[0], answer, is_of_pass=not until)
+            return
+        for one, page in zip(ranges, answer, strict=True):
             if isinstance(page, ChangePage):
                 self._add(one, page, is_of_pass=not until)
-        for page in pages:
+        for page in answer:
             if isinstance(page, ZkvError):
                 raise page
 
+    def _request(self, one: _Range, until: int) -> Request[ChangePage]:
+        wanted = Wanted(one.prefixes, self._kinds, len(self._followed) > 1)
+        place = (max(one.start, one.prefixes[0]), one.end, b"", one.position)
+        window = ChangeWindow(*place, self._keep_ms, self._table, wants_times=True, until=until, wanted=wanted)
+        request = page_request(DOCUMENTS, window)
+        request.keeps_headers = True
+        return request
+
     def _add(self, one: _Range, page: ChangePage, *, is_of_pass: bool) -> None:
         """Narrow the range to the keys that the page covers, and continue after the page."""
-        place, prefixes = self._ranges.index(one), one.prefixes
         if page.end != one.end:
             rest = replace(one, start=page.end)
             one.end = page.end
-            _narrow(rest, prefixes)
-            _narrow(one, prefixes)
-            self._ranges.insert(place + 1, rest)
+            _narrow(rest, one.prefixes)
+            _narrow(one, one.prefixes)
+            self._ranges.insert(self._ranges.index(one) + 1, rest)
+            self._followed = [one for one in self._ranges if one.prefixes]
         if page.start > one.start:
-            self._ranges.insert(place, _Range(one.start, page.start))
+            self._ranges.insert(self._ranges.index(one), _Range(one.start, page.start))
             one.start = page.start
         if one.position:  # otherwise `resolved` has another meaning
             one.resolved = max(one.resolved, page.resolved)
             one.is_present = one.is_present or (is_of_pass and not page.has_more)
         one.position, self._table = page.position, page.table
+        if page.changes:
+            self._hold(page)
+
+    def _hold(self, page: ChangePage) -> None:
         changes = [Change(row, page.table, (), 0, b"") for row in page.changes]
         for change, (time, last) in zip(changes, page.times, strict=True):
             change.time, change.last = time, last
             self._latest = max(self._latest, time)
             self._has_partial = self._has_partial or not time or is_partial(time)
-        self._has_news = self._has_news or bool(changes)
+        self._has_news = True
         self._held += changes
         self._held_bytes += _bytes_of(changes)
 

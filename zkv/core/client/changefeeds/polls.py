@@ -22,7 +22,7 @@ from zkv.core.client.state import ClientState
 from zkv.core.shard.changefeed.messages import CausedChanges, Changes, ChangesBegun
 from zkv.core.shard.changefeed.timed_messages import SelectedChanges, TimedChanges
 from zkv.core.shard.descriptor import ShardDescriptor
-from zkv.core.shardmap.messages import TableInfo
+from zkv.core.shardmap.messages import Partitioner, TableInfo
 from zkv.errors import InvalidRequest, Timeout, ZkvError
 
 POLL_MS: Final = 10_000
@@ -195,19 +195,19 @@ class ChangefeedPolls:
         self._results.complete(self._requests.pop(feed).token, result)
 
 
-def change_page(window: ChangeWindow, reply: Changes, info: ShardDescriptor, table: TableInfo) -> ChangePage:
+def change_page(window: ChangeWindow, reply: Changes, info: ShardDescriptor, partitioner: Partitioner) -> ChangePage:
     """Convert the reply of the shard `info` into a page, which says up to which key it covers the window."""
-    _, high = needed_keys(window, table.partitioner)
+    high = needed_keys(window, partitioner)[1] if window.prefix else window.end
     end = reply.end if isinstance(reply, TimedChanges) else info.end
     if not end or (high and high <= end):
         end = window.end
     if isinstance(reply, TimedChanges):
         times = (reply.times, reply.resolved, reply.kept_after)
         more = (None, info.start, isinstance(reply, SelectedChanges) and reply.has_more)
-        return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner, b"", True, *times, *more)
+        return ChangePage(reply.changes, reply.position, end, info.table, partitioner, b"", True, *times, *more)
     causes = reply.causes if isinstance(reply, CausedChanges) else b""
     begun_in = (info.shard, info.range_version) if isinstance(reply, ChangesBegun) else None
-    return ChangePage(reply.changes, reply.position, end, table.table, table.partitioner, causes, begun_in=begun_in)
+    return ChangePage(reply.changes, reply.position, end, info.table, partitioner, causes, begun_in=begun_in)
 
 
 def _end_round(feed: Changefeed, rounds: StartRounds, now_ms: int) -> bool:

@@ -30,8 +30,8 @@ from zkv.core.raft.replica import Role
 from zkv.core.shard.changefeed.messages import BeginChanges, Changes, ChangesBegun, ReadChanges
 from zkv.core.shard.changefeed.page import common_range, read_changes, wants_apps
 from zkv.core.shard.changefeed.records import position_of, version_at
-from zkv.core.shard.changefeed.selection import Selection
-from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges
+from zkv.core.shard.changefeed.selection import Selection, earliest
+from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges, ReadTimedChanges, SelectedChanges
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shard.request_groups import GroupReply
@@ -116,6 +116,9 @@ class ChangeReads:
 
     def accept(self, hosted: Hosted, machine: ShardStateMachine, group: ReadChanges, route: ReplyRoute) -> None:
         """Serve a read at the leader, which has confirmed its leadership since the read has arrived."""
+        if type(group) is ReadSelectedChanges and (page := self.empty_refresh(hosted, machine, group)) is not None:
+            self._reply_if_permitted(route, group, page)
+            return
         position = group.position or position_of(machine.counter + 1)
         if isinstance(group, BeginChanges):
             retry_ms = self._pause(group) if group.pause_ms else 0
@@ -133,6 +136,28 @@ class ChangeReads:
             if group.shard not in self.waiting:
                 self.waiting[group.shard] = WaitingReads(self._state(group.shard))
             self.waiting[group.shard].add(read, machine.history.index, machine.counter)
+
+    def empty_refresh(
+        self, hosted: Hosted, machine: ShardStateMachine, group: ReadSelectedChanges
+    ) -> SelectedChanges | None:
+        """Return the reply to a refresh of one prefix in one shard, if it has no change and no prepared write.
+
+        This is the usual request of a query. In any other case, change nothing and return None.
+        """
+        wanted, history, times = group.wanted, machine.history, self._times
+        if wanted is None or wanted.is_one_of_several or len(wanted.prefixes) > 1 or group.until or group.prefix:
+            return None
+        start, end = wanted.prefixes[0], after_prefix(wanted.prefixes[0])
+        if history.keep_ms < group.keep_ms or not history.is_unchanged(start, end, group.position):
+            return None
+        if machine.transactions.prepared and machine.transactions.writers_in(start, end):
+            return None
+        if not times.is_timed(machine) or not machine.times.has_marks(machine.descriptor):
+            return None
+        self._retention.demand(hosted, machine, group.keep_ms)
+        times.clock.advance(self._host.now_ms)
+        position, resolved = position_of(machine.counter + 1), times.closed(hosted, machine, [(start, end)])
+        return SelectedChanges(group.id, (), position, earliest(machine.descriptor.end, group.end), (), resolved)
 
     def keep(self, hosted: Hosted, machine: ShardStateMachine, keep_ms: int) -> bool:
         """Let a led shard keep its changes for this long, as a changefeed does. Returns whether it does so already."""
@@ -258,19 +283,14 @@ class ChangeReads:
             return self._serve_untimed(machine, read, is_late=is_late, is_selective=is_selective)
         reply = self._timed_reply(hosted, machine, timed, read, is_late=is_late)
         if reply is not None:
-            self._reply_if_permitted(read, reply)
+            self._reply_if_permitted(read.route, group, reply)
         return reply is not None
 
-    def _reply_if_permitted(self, read: WaitingRead, reply: Changes | Rejected) -> None:
-        group = read.group
-        if (
-            isinstance(reply, Changes)
-            and group.position
-            and (refusal := self.refusal_of_page(read.route, group, reply))
-        ):
+    def _reply_if_permitted(self, route: ReplyRoute, group: ReadChanges, reply: Changes | Rejected) -> None:
+        if isinstance(reply, Changes) and group.position and (refusal := self.refusal_of_page(route, group, reply)):
             reason, detail, retry_ms = refusal
             reply = Rejected(group.id, reason, EFFECT_NONE, detail, retry_ms=retry_ms)
-        self._reply(read.route, reply)
+        self._reply(route, reply)
 
     def _use_index(self, machine: ShardStateMachine, read: WaitingRead) -> None:
         """Let the shard have an index. A read that it cannot serve yet extends it, which costs as much as its page."""
@@ -344,7 +364,7 @@ class ChangeReads:
                 page = with_document_headers(page)
             read.position = page.position
             if page.changes or page.position < now:
-                self._reply_if_permitted(read, page)
+                self._reply_if_permitted(read.route, group, page)
                 return True
         is_late = is_late or _may_need_tick(group)  # this shard resolves no time
         if is_late:

@@ -27,9 +27,10 @@ from zkv.core.protocol.frames import (
 )
 from zkv.core.protocol.messages import Hello
 from zkv.core.shard.changefeed.messages import Changes, ReadChanges
-from zkv.core.shard.commands import ReadGroup, Reason, Values
+from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges
+from zkv.core.shard.commands import ReadGroup, Reason
 from zkv.core.shard.read_views.messages import PauseWrites, PinnedRequest
-from zkv.core.shard.request_groups import Group
+from zkv.core.shard.request_groups import Group, GroupReply
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import NodeId
 
@@ -80,7 +81,9 @@ class ClientFrames:
                 self.meter.begin(origin, group)
             self._submit(group, route, forward=frame.forwarding)
 
-    def read_by_shortcut(self, frame: RequestFrame, group: ReadGroup, origin: bytes, cluster: int) -> Values | None:
+    def read_by_shortcut(
+        self, frame: RequestFrame, group: ReadGroup | ReadSelectedChanges, origin: bytes, cluster: int
+    ) -> GroupReply | None:
         """Return the reply to `group`, the frame's only request group, or None if the frame needs `submit`."""
         if frame_refusal(frame, cluster, backlogged=origin in self._backlogged) is not None:
             return None
@@ -88,7 +91,7 @@ class ClientFrames:
             return None
         return self._service.read_by_shortcut(group)
 
-    def reply_to(self, frame: RequestFrame, map_version: int, values: Values) -> ReplyFrame:
+    def reply_to(self, frame: RequestFrame, map_version: int, values: GroupReply) -> ReplyFrame:
         """Return the frame for a result of `read_by_shortcut`."""
         if type(frame) is TimedRequestFrame:
             unpromised = frame.read_time if frame.read_time > self._clock.highest else 0

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from heapq import merge
 from typing import Final
 
-from zkv.core.shard.changefeed.selection import Selection
+from zkv.core.shard.changefeed.selection import Selection, group_of
 
 Run = tuple[int, int]  # the first and the last of consecutive versions
 _FEW_GROUPS: Final = 64
@@ -81,6 +81,13 @@ class GroupIndex:
             groups = [self._groups[place] for span in places for place in span]
         changed = [self._runs[one] for one in groups if self._runs[one][-1] >= version and selection.meets(one)]
         return iter(merge(*[_runs_from(runs, version) for runs in changed]))
+
+    def spares(self, start: bytes, end: bytes, version: int) -> bool:
+        """Whether a look at a few groups shows that the keys [start, end) have no change from this version on."""
+        first, last = bisect_left(self._groups, group_of(start)), bisect_left(self._groups, end)
+        if version <= self.after or not end or last - first > _FEW_GROUPS:
+            return False
+        return not [group for group in self._groups[first:last] if self._runs[group][-1] >= version]
 
     def last_changes(self, version: int) -> list[tuple[bytes, int]]:
         """Return each group that has a change up to this version, with the last such change."""

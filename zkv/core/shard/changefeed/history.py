@@ -305,6 +305,14 @@ class ChangeHistory:
         """Whether the main sequence has got the changes of tenants' documents in [start, end) from `position` on."""
         return bool(self.tenant_parts) and has_all(self.tenant_parts, start, end, position)
 
+    def is_unchanged(self, start: bytes, end: bytes, position: bytes) -> bool:
+        """Whether `index` proves that the documents [start, end) have no change from `position` on."""
+        version, parts = version_at(position), self._main.parts
+        if self.index is None or len(parts) != 1 or not self.tenant_parts:
+            return False
+        is_kept = max([part.dropped for part in parts + self.tenant_parts]) < version
+        return is_kept and self.index.spares(start, end, version)
+
     def read_indexed(self, selection: Selection, position: bytes) -> Stored:
         """As `read`, but only the versions that have changed a key group of the selection. `index` must have them."""
         assert self.index is not None

@@ -32,6 +32,7 @@ class SlowQuery(NamedTuple):
     - `has_own_collation`: its collation is not the one that a new index gets by default.
     - `is_large_group`: a `$group` has taken the `returned` documents, which are at least GROUPED_MIN.
     - `has_plain_text_index`: it is a search, and a rebuild would make the text index ranked.
+    - `lacks_copy`: why no copy of the collection answers it, if the process has copies.
     """
 
     collection: str
@@ -45,6 +46,7 @@ class SlowQuery(NamedTuple):
     has_own_collation: bool
     is_large_group: bool
     has_plain_text_index: bool = False
+    lacks_copy: str = ""
 
     @property
     def shape(self) -> str:

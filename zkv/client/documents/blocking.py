@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, NamedTuple, cast, get
 from bson import ObjectId
 
 from zkv.client import guards, runners
+from zkv.client.documents.copies import new_copies
 from zkv.client.documents.declared_models import DeclaredModels
 from zkv.client.documents.searches import SearchResults, of_dicts, with_text
 from zkv.client.documents.slow_query_log import log_slow_query
@@ -81,9 +82,10 @@ def new_store() -> DocumentStore:
     return DocumentStore(environment, runs_together=True)
 
 
-def application_store() -> DocumentStore:
-    """Create the store of `Client.documents`, which also logs slow queries. Its apps use the cluster's time."""
-    store = DocumentStore(partial(environment, log_slow_query), runs_together=True, time=ClusterTime(surroundings()))
+def application_store(timeout_s: float = 5.0) -> DocumentStore:
+    """Create the store of a client with this timeout. It has copies, logs slow queries, and uses the cluster's time."""
+    time, copies = ClusterTime(surroundings()), new_copies(timeout_s)
+    store = DocumentStore(partial(environment, log_slow_query), runs_together=True, time=time, copies=copies)
     store.share_with_apps()
     return store
 

@@ -22,7 +22,8 @@ def log_slow_query(query: SlowQuery) -> None:
         return
     shape, this_call = query.shape, object()
     if _logged.setdefault(hash((query.collection, shape)), this_call) is this_call:  # only one thread stores its own
-        parts = (caller, query.collection, f"{query.read:,}", f"{query.returned:,}", shape, query.advice)
+        advice = f"no copy answers it, because {query.lacks_copy}; {query.advice}" if query.lacks_copy else query.advice
+        parts = (caller, query.collection, f"{query.read:,}", f"{query.returned:,}", shape, advice)
         logger.warning("%s: %s read %s documents to return %s for %s; %s", *map(escaped, parts))
 
 

@@ -71,6 +71,7 @@ class ModelForm[M]:
 
     def __init__(self, mapping: ModelMapping[M], foreign_names: Callable[[], set[str]] = set) -> None:
         self.mapping, self.foreign_names = mapping, foreign_names
+        self.identity: object = mapping.model, mapping.times, mapping.tag
         self.deleted: dict[bytes, set[str]] = {}  # the extras that a replacement of this call removes, by its BSON
         self._original: ModelForm[M] | None = None
         self.values_of_factories: Callable[[str], Sequence[Any] | None] = lru_cache(_CACHED)(

@@ -128,7 +128,7 @@ class _Deviation(Deviation):
         return super().result(is_sample=self._is_sample)
 
 
-_COUNT: Final = Field(lambda document, variables: document.get(TIMES, 1), lambda memory: _Total())
+COUNT: Final = Field(lambda document, variables: document.get(TIMES, 1), lambda memory: _Total())
 
 
 def _plain(start: Callable[[Memory], Accumulator]) -> Callable[[str, Any, Scope], Field]:
@@ -143,11 +143,11 @@ def _plain(start: Callable[[Memory], Accumulator]) -> Callable[[str, Any, Scope]
 def _compile_count(name: str, argument: Any, scope: Scope) -> Field:
     if argument != {}:
         raise DocumentError("$count takes no arguments, i.e. $count:{}", Code.TypeMismatch)
-    return _COUNT
+    return COUNT
 
 
 def _compile_sum(name: str, argument: Any, scope: Scope) -> Field:
-    return _COUNT if is_count({name: argument}) else _plain(_COUNT.start)(name, argument, scope)
+    return COUNT if is_count({name: argument}) else _plain(COUNT.start)(name, argument, scope)
 
 
 def is_count(spec: Mapping[str, Any]) -> bool:

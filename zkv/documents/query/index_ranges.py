@@ -139,7 +139,7 @@ def _of_field(path: str, value: Any, combine: Combine) -> list[Ranges]:
         elif name == "$all":
             found += [part for item in each(conditions_in_all(operand)) for part in _of_field(path, item, combine)]
         elif name in NEGATIONS:
-            excluded = _satisfying(path, negated(name, operand))
+            excluded = satisfying(path, negated(name, operand))
             found += [{path: complement(excluded)}] if 0 < len(excluded) <= EXCLUDED_MAX else []
         else:
             ranges = _of_operator(name, operand, value)
@@ -163,7 +163,7 @@ def _of_operator(name: str, operand: Any, operators: Mapping[str, Any]) -> list[
     return None
 
 
-def _satisfying(path: str, condition: Any) -> list[Interval]:
+def satisfying(path: str, condition: Any) -> list[Interval]:
     """Return index values that prove that a document satisfies the condition. A negation can skip these values."""
     if not is_operators(condition):
         return []
@@ -171,7 +171,7 @@ def _satisfying(path: str, condition: Any) -> list[Interval]:
 
 
 def _satisfying_operator(path: str, name: str, operand: Any) -> list[Interval]:
-    """Do what `_satisfying` does, for one operator.
+    """Do what `satisfying` does, for one operator.
 
     Null proves nothing on a dotted path: for `{a: [1]}`, an index on `a.b` has null, but a filter finds no null.
     """

@@ -5,8 +5,8 @@ I/O. Begin with `document_store` and `administration`, which have all operations
 the rows and defines the terms. docs/internals/documents.md follows one write through the package.
 
 The folders are layers, and each imports only the folders after it: `change_streams`, `operations`, `spreading`,
-`writing`, `queries`, `index_builds`, `reading`, `planning`, `sources`, `indexes`, `capped` and `views`, `catalogue`,
-`caches` and `changes`, `layout`. `transactions` and `document_snapshot` run the same operations, but intercept their
-requests and answer them from buffered writes (`overlay`) or from a snapshot. `following` feeds the copies on which
-reports in SQL run.
+`writing`, `queries`, `copies` and `index_builds`, `reading`, `planning`, `sources`, `indexes`, `capped` and `views`,
+`catalogue`, `caches` and `changes`, `layout`. `transactions` and `document_snapshot` run the same operations, but
+intercept their requests and answer them from buffered writes (`overlay`) or from a snapshot. `following` feeds the
+copies on which reports in SQL run.
 """

@@ -71,6 +71,11 @@ class TextSearch(dict[str, Any]):
             return False
         return all(self._found(texts, self._wanted.phrases)) and not any(self._found(texts, self._excluded.phrases))
 
+    def sufficient_clauses(self) -> list[list[Clause]]:
+        """List sets of clauses. A document that has a word for each clause of one set surely matches."""
+        is_plain = not (any(self._sensitivity) or self._wanted.phrases or any(self._excluded))
+        return [[clause] for clause in self.clauses] if is_plain else []
+
     def _read_text(self, language: str) -> None:
         self._wanted, self._excluded = _parse(self["$search"])
         wanted, excluded = " ".join(self._wanted.words), " ".join(self._excluded.words)
@@ -113,6 +118,10 @@ class _TypedSearch(TextSearch):
     def matches(self, document: Mapping[str, Any]) -> bool:
         """Return whether the document has all words."""
         return self.score(document) > 0
+
+    def sufficient_clauses(self) -> list[list[Clause]]:
+        """List the one set of all clauses, unless there are none."""
+        return [self.clauses] if self.clauses else []
 
     def _read_text(self, language: str) -> None:
         self.clauses = typed_clauses(self["$search"], language)

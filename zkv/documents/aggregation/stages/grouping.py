@@ -8,13 +8,13 @@ from typing import Any, Final, NamedTuple
 
 from zkv.documents import limits
 from zkv.documents.aggregation.accumulation import Accumulator, Field
-from zkv.documents.aggregation.accumulators import compile_accumulator
+from zkv.documents.aggregation.accumulators import COUNT, compile_accumulator
 from zkv.documents.aggregation.stage import Chain, Context, Document, Memory, Scope, Stage, Step
 from zkv.documents.aggregation.stages.selecting import SORT_MEMORY, Sorted
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import Evaluate
 from zkv.documents.expressions.evaluation import Constant
-from zkv.documents.meter import each
+from zkv.documents.meter import each, ordered
 from zkv.documents.scalars.numbers import INT_MAX, is_number, to_integer
 from zkv.documents.scalars.sizes import (
     OBJECT_BYTES,
@@ -78,12 +78,16 @@ class Groups(Step):
         return ()
 
     def finish(self) -> Iterator[Document]:
-        """Yield one result document for each group. Without a spill, they have the order of their first documents."""
+        """Yield one result document for each group. Without a spill, they have the order of their first documents.
+
+        Groups that only count have the order of their keys instead, so it is the same whatever has supplied them.
+        """
         for key, rows in itertools.groupby(self._rows.items(), lambda row: sort_key(row[0])):
             self._memory.encoded, before = 0, self._memory.held.size  # the limit is that of one group
             yield self._completed(self._groups.pop(key, None), rows)
             self._memory.held.add(min(before - self._memory.held.size, 0))
-        yield from map(self._result, self._groups.values())
+        keys = ordered(self._groups) if all(one is COUNT for one in self._fields.values()) else self._groups
+        yield from map(self._result, map(self._groups.__getitem__, keys))
         self._groups, self._memory = {}, Memory("")
 
     def _completed(self, group: _Group | None, rows: Iterable[_Row]) -> Document:

@@ -105,6 +105,11 @@ class Form(Protocol):
     unbuildable: set[tuple[bytes, str]]
 
     @property
+    def identity(self) -> object:
+        """A hashable value that is equal for all forms whose lenses pass the same documents."""
+        ...
+
+    @property
     def deviations(self) -> Callable[[str], Sequence[Deviation]]:
         """Lists the deviations that are possible at a path. `$**` stands for all texts."""
         ...

@@ -5,7 +5,7 @@ Invariant: all caches are hints. No result depends on their being current.
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from zkv.core.client.transactions.hot_rows import HotRows
 from zkv.core.shard.atomic_batch import CheckRange
@@ -35,13 +35,17 @@ from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.retryable_writes import Sessions
 from zkv.documents.store.overlay import Overlay
 
+if TYPE_CHECKING:
+    from zkv.documents.store.copies.pool import Copies
+
 _DROPPED_PREFIXES_MAX: Final = 1_024  # all indexes of a sharded collection
 
 
 class ClientState:
     """What one client keeps between operations, and shares with all its commands and transactions."""
 
-    def __init__(self) -> None:
+    def __init__(self, copies: "Copies | None" = None) -> None:
+        self.copies = copies
         self.sessions = Sessions()
         self.plans = RecentPlans()
         self.declarations: dict[Namespace, KnownDeclarations] = {}

@@ -16,11 +16,12 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.catalogue.time_of_day import FixedTime
+from zkv.documents.store.copies import asks, attempts
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.counts import collection_stats, count
-from zkv.documents.store.operations.explanations import Verbosity, explain_pipeline
+from zkv.documents.store.operations.explanations import Verbosity, explain_copy_of_count, explain_pipeline
 from zkv.documents.store.operations.foreign_collections import Foreign
 from zkv.documents.store.operations.index_statistics import index_stats
 from zkv.documents.store.operations.out_and_merge import merge, replace_collection
@@ -72,7 +73,7 @@ def aggregate(
     if verbosity is not None:
         read = None if has_documents or pipeline.source is not None else query
         explained = yield from explain_pipeline(state, namespace, read, pipeline, start, foreign, verbosity)
-        return ResultCursor(iter([explained]))
+        return ResultCursor(iter([explained | (yield from _of_copy(state, namespace, read, pipeline))]))
     if has_documents:
         run = PipelineRun(None, start)
     elif pipeline.source is not None:
@@ -82,7 +83,9 @@ def aggregate(
         found = yield from count(state, namespace, query._replace(sort={}))
         run = PipelineRun(None, lambda _: pipeline.run_count(found, foreign, environment, state.disk))
     else:
-        run = PipelineRun(matches_of(state, namespace, query), start, pipeline.stages.parsed)
+        matches, ask = matches_of(state, namespace, query), asks.documents_of(pipeline)
+        matches.lacks_copy = ask if isinstance(ask, str) and state.client.copies is not None else None
+        run = PipelineRun(matches, start, pipeline.stages.parsed, None if isinstance(ask, str) else ask)
     if pipeline.output is None:
         return PipelineCursor(run)
     results = yield from all_results(run, state.required_disk)
@@ -92,6 +95,15 @@ def aggregate(
     else:
         yield from merge(writing, target, pipeline.output, results)
     return ResultCursor(iter(()))
+
+
+def _of_copy(state: StoreState, namespace: Namespace, query: Query | None, pipeline: Pipeline) -> Steps[Document]:
+    """Explain whether a copy would supply the documents of the pipeline, whose query this is."""
+    if query is None:
+        return {}
+    if pipeline.counting is not None:
+        return (yield from explain_copy_of_count(state, namespace, query))
+    return (yield from attempts.explained(matches_of(state, namespace, query), asks.documents_of(pipeline)))
 
 
 def require_rights(state: StoreState, namespace: Namespace, pipeline: Pipeline) -> None:

@@ -7,11 +7,14 @@ from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.capped.rows import read_totals
 from zkv.documents.store.catalogue.expiry import Expiry, can_expire, read_expiry
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.copies import asks
+from zkv.documents.store.copies.attempts import by_copy
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import COUNT, DOCUMENT, INDEXES
 from zkv.documents.store.layout.moves import count_moves
+from zkv.documents.store.layout.parallel import at_once
 from zkv.documents.store.layout.piece_headers import size_of
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.index_statistics import index_sizes
@@ -31,14 +34,11 @@ def count(state: StoreState, namespace: Namespace, query: Query, matches: Matche
     `explain` passes `matches`, the run of the query without its sort, to see afterwards what was read.
     """
     found = (yield from _total(state, namespace)) if is_total(query) else None
-    if found is None:
-        matches = matches or matches_of(state, namespace, query._replace(sort={}))
-        most = query.skip + query.limit if query.limit else None
-        nothing: int | None = 0
-        read = partial(_count_entries, state, matches, most)
-        found = None if matches.is_by_ids() else (yield from read_checked(state.catalogue, namespace, read, nothing))
-        if found is None:
-            return (yield from matches.at_one_moment(partial(_count_matches, matches)))
+    if found is None and matches is not None:
+        found = yield from _by_plan(state, query, matches)
+    elif found is None:
+        matches = matches_of(state, namespace, query._replace(sort={}))
+        found = yield from by_copy(matches, asks.count, _given, _by_plan(state, query, matches), counts=True)
     left = max(0, found - query.skip)
     return min(left, query.limit) if query.limit else left
 
@@ -83,6 +83,21 @@ def _capped_stats(collection: Collection) -> Steps[Document]:
         "maxSize": cap.size,
         "size": (yield from read_totals(collection)).size,
     }
+
+
+def _given(found: int) -> Steps[int]:
+    return at_once(lambda: found)
+
+
+def _by_plan(state: StoreState, query: Query, matches: Matches) -> Steps[int]:
+    """Count the matches with those that the query skips, at least up to its limit."""
+    most = query.skip + query.limit if query.limit else None
+    nothing: int | None = 0
+    read = partial(_count_entries, state, matches, most)
+    found = (
+        None if matches.is_by_ids() else (yield from read_checked(state.catalogue, matches.namespace, read, nothing))
+    )
+    return query.skip + (yield from matches.at_one_moment(partial(_count_matches, matches))) if found is None else found
 
 
 def _count_matches(matches: Matches) -> Steps[int]:

@@ -10,6 +10,9 @@ from zkv.documents.aggregation.pipeline import Pipeline
 from zkv.documents.aggregation.stage import Collections, Item, OwnStage, Wait
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.copies import asks, attempts
+from zkv.documents.store.copies.attempts import Ask
+from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.requests import Steps
@@ -111,6 +114,25 @@ def explain_count(state: StoreState, namespace: Namespace, query: Query, *, exec
     if executes:
         result["executionStats"]["executionStages"] |= counted
     return result
+
+
+def with_copy(
+    state: StoreState, namespace: Namespace, name: str, query: Query, steps: Steps[Document]
+) -> Steps[Document]:
+    """Add to the explanation of a `find`, `count` or `distinct` whether a copy would answer that command."""
+    explanation = yield from steps
+    if name == "count":
+        return explanation | (yield from explain_copy_of_count(state, namespace, query))
+    ask = (
+        asks.distinct(str(query.distinct)) if name == "distinct" else asks.results(limits.PAGE_ROWS, limits.PAGE_BYTES)
+    )
+    return explanation | (yield from attempts.explained(matches_of(state, namespace, query), ask))
+
+
+def explain_copy_of_count(state: StoreState, namespace: Namespace, query: Query) -> Steps[Document]:
+    """Return the field that says whether a copy would answer a count."""
+    ask: Ask[int] | str = "the collection stores the number of its documents" if is_total(query) else asks.count
+    return attempts.explained(matches_of(state, namespace, query._replace(sort={})), ask, counts=True)
 
 
 def _explained(

@@ -8,6 +8,7 @@ from typing import Any, Final, Protocol
 
 from zkv.documents.meter import tick
 from zkv.documents.query.used_paths import find_paths
+from zkv.documents.store.copies import asks
 from zkv.documents.store.layout.bson_codec import Document, encode, encode_result
 from zkv.documents.store.layout.page_decoding import exact_fields
 from zkv.documents.store.layout.pages import Page, as_page
@@ -64,7 +65,8 @@ class FindCursor:
     def next_batch(self, count: int, byte_limit: int = BATCH_BYTES_MAX) -> Steps[list[bytes]]:
         """Return up to `count` further results as BSON. Only the first batch is checked to show one moment."""
         if count and not self._matches.is_begun:
-            return self._matches.at_one_moment(partial(self._first_batch, count, byte_limit))
+            first = partial(self._first_batch, count, byte_limit)
+            return asks.at_one_moment(self._matches, asks.results(count, byte_limit), first)
         return self._batch(count, byte_limit)
 
     def _first_batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:

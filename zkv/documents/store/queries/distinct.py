@@ -8,6 +8,7 @@ from zkv.documents.collation import fold
 from zkv.documents.meter import each, ordered, tick
 from zkv.documents.query import distinct_values
 from zkv.documents.scalars.sizes import OBJECT_BYTES
+from zkv.documents.store.copies import asks
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.values import sort_key
@@ -17,7 +18,7 @@ from zkv.documents.values.order import SortKey
 def distinct(matches: Matches, path: str) -> Steps[list[Any]]:
     """Return the sorted values at the path in all matching documents, each value once."""
     matches.used_paths = frozenset((path,))
-    return matches.at_one_moment(partial(_values, matches, path))
+    return asks.at_one_moment(matches, asks.distinct(path), partial(_values, matches, path))
 
 
 def _values(matches: Matches, path: str) -> Steps[list[Any]]:

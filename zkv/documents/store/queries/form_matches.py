@@ -394,7 +394,8 @@ class FormMatches(Matches):
                 self._may_switch = True
         return self._may_switch
 
-    def _sort_keys(self, page: Sequence[Stored]) -> Iterable[Any]:
+    def sort_keys(self, page: Sequence[Stored]) -> Iterable[Any]:
+        """Return the key of each document in the query's sort, in the caller's form."""
         paths = sort_paths(self._query.sort)
         lens, documents = self._form.lens(paths, True), list(decoded_page(page, paths))
         key = self._query._replace(form=None).compile_sort()

@@ -13,6 +13,7 @@ from zkv.documents.geo.near import with_near
 from zkv.documents.meter import each
 from zkv.documents.query.sort import TIES
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.copies import asks
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import encode
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -42,7 +43,7 @@ class _Following(Matches):
             return (yield from super()._filtered_page(wanted))
         found = yield from super()._filtered_page(min(wanted + 1 + self._behind, limits.PAGE_ROWS))
         last = self._query.key_at(self._query.after)
-        following = [found[place] for place, key in enumerate(self._sort_keys(found)) if last < key]
+        following = [found[place] for place, key in enumerate(self.sort_keys(found)) if last < key]
         self._behind += len(found) - len(following)
         return following
 
@@ -73,7 +74,7 @@ def read_page(
             found += yield from matches.next_page()
         return found
 
-    found = yield from matches.at_one_moment(read_all)
+    found = yield from asks.at_one_moment(matches, asks.results(limits.PAGE_ROWS + 1, limits.PAGE_BYTES), read_all)
     token = None
     if len(found) > size:
         collection = (yield from state.catalogue.find(namespace)) if tokens.is_secret else None

@@ -3,6 +3,7 @@
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import chain
 from typing import Any, NamedTuple, cast
 
 from zkv.documents.aggregation.accumulators import TIMES
@@ -13,6 +14,8 @@ from zkv.documents.meter import Hold, tick
 from zkv.documents.scalars.sizes import Size
 from zkv.documents.spilling.sorter import Sorter
 from zkv.documents.spilling.temporary_files import Disk
+from zkv.documents.store.copies.asks import Counts
+from zkv.documents.store.copies.attempts import Ask, by_copy
 from zkv.documents.store.layout.bson_codec import Document, encode_result
 from zkv.documents.store.layout.exact_bson import exact_document
 from zkv.documents.store.layout.page_decoding import exact_fields, exact_page
@@ -31,7 +34,7 @@ class PipelineRun:
     """One run of a pipeline, which computes results only as far as `advance` asks for them.
 
     `start` turns the documents of `matches` into results. `matches` is None if the pipeline reads no collection. Of
-    its documents, only the fields that the `stages` use are decoded.
+    its documents, only the fields that the `stages` use are decoded. With `ask`, a copy can supply them.
 
     The documents that the first call of `advance` reads from `matches` show one moment. Reads of other collections, as
     by `$lookup`, are not part of that moment.
@@ -42,7 +45,9 @@ class PipelineRun:
         matches: Matches | None,
         start: Callable[[Iterable[Item]], Iterator[Item]],
         stages: ParsedStages | None = None,
+        ask: Ask[Counts] | None = None,
     ) -> None:
+        self._ask = ask
         self._stages = stages or []
         self.is_finished = False
         self._matches = matches
@@ -66,12 +71,19 @@ class PipelineRun:
             yield from self._compute(self._start(()), keep, is_in_moment=False)
         else:
             attempts = self._matches.at_one_moment(partial(self._attempt, self._matches, keep, forget))
-            yield from with_requests(attempts, lambda request: request.own if type(request) is _Aside else request)
+            usual = with_requests(attempts, lambda request: request.own if type(request) is _Aside else request)
+            use = partial(self._from_copy, self._matches, keep)
+            yield from usual if self._ask is None else by_copy(self._matches, self._ask, use, usual)
         self._has_failed = False
 
     def _attempt(self, matches: Matches, keep: Keep, forget: Callable[[], None]) -> Steps[None]:
         forget()
         return self._compute(self._start(_documents(matches, self._stages)), keep, is_in_moment=True)
+
+    def _from_copy(self, matches: Matches, keep: Keep, found: Counts) -> Steps[None]:
+        counted, page = found
+        matches.serve(page)
+        return self._compute(self._start(chain(counted, _documents(matches, self._stages))), keep, is_in_moment=False)
 
     def _compute(self, results: Iterator[Item], keep: Keep, *, is_in_moment: bool) -> Steps[None]:
         self._results, self.is_finished = results, False

@@ -1,8 +1,7 @@
 """Ends the read of a search that is sorted by its score, once no unread document can be among its first results."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from heapq import heappop, heappush
-from typing import Any
 
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.page_decoding import decoded_page
@@ -31,11 +30,6 @@ class BestMatches:
         if self._missing is None:
             return limits.PAGE_ROWS
         return min(max(1, self._missing - len(self._uncertain)), limits.PAGE_ROWS)
-
-    @staticmethod
-    def keys(page: Sequence[Stored], keys: Iterable[Any]) -> Iterator[tuple[Any, bytes]]:
-        """Extend the sort keys of a page, so that equal documents are in the order of their `_id`s."""
-        return zip(keys, [one.encoded_id for one in page], strict=True)
 
     def is_complete_with(self, page: Sequence[Stored], best_unread: Rank | None) -> bool:
         """Note a page of matches, and return whether the query needs no more. Without a bound, it reads all."""

@@ -51,7 +51,7 @@ class Counts(NamedTuple):
 
 
 def report_slow(
-    state: StoreState, collection: Collection, query: Query, counts: Counts, gain: IndexGain | None
+    state: StoreState, collection: Collection, query: Query, counts: Counts, gain: IndexGain | None, lacks_copy: str
 ) -> None:
     """Tell the environment of a query that has read many documents for each result, or grouped very many."""
     is_large_group = counts.is_grouped and counts.found >= GROUPED_MIN
@@ -62,7 +62,6 @@ def report_slow(
         if counts.has_sorted and query.limit:  # an index in that order would stop at the limit
             is_avoidable = is_avoidable or counts.matched >= 2 * (query.skip + query.limit)
         name, is_collated = str(collection.namespace), query.collation != collection.collation
-        numbers = query.skip, counts.examined, counts.found
         is_unranked = search_of(query.filter) is not None and any(map(awaits_ranking, collection.indexes))
-        causes = is_avoidable, is_collated, is_large_group, is_unranked
-        report(SlowQuery(name, query.filter, query.given_sort, *numbers, keys, *causes))
+        described = name, query.filter, query.given_sort, query.skip, counts.examined, counts.found, keys
+        report(SlowQuery(*described, is_avoidable, is_collated, is_large_group, is_unranked, lacks_copy))

@@ -10,6 +10,7 @@ from zkv.documents.errors import DocumentError
 from zkv.documents.query import EVERYTHING, Filter, is_plain
 from zkv.documents.query.normal_form import REWRITTEN, normal_form
 from zkv.documents.query.projection import Project, plain_projection
+from zkv.documents.query.sort import TIES
 from zkv.documents.store.caches.known_declarations import with_way_out
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection, Namespace
@@ -25,6 +26,7 @@ from zkv.documents.store.planning.target_buckets import target_buckets
 from zkv.documents.store.reading.intercepted_requests import with_requests
 from zkv.documents.store.reading.query import Query
 from zkv.documents.store.reading.sampling import Sampler
+from zkv.documents.store.reading.ties import all_agree, direction_of
 from zkv.documents.store.reading.unchecked_requests import Probing
 from zkv.documents.text.search import TextSearch, search_of, with_search
 
@@ -67,6 +69,21 @@ class PlanChoice:
         self._sort_key = query.compile_sort()
 
     @property
+    def state(self) -> StoreState:
+        """The context of the command."""
+        return self._state
+
+    @property
+    def namespace(self) -> Namespace:
+        """The collection that the query reads."""
+        return self._namespace
+
+    @property
+    def query(self) -> Query:
+        """The query with its parsed search, and with `collation`."""
+        return self._query
+
+    @property
     def filter(self) -> Filter:
         """The compiled filter. A simple filter is compiled only on first use, because an index alone may answer it."""
         if self._filter is None:
@@ -88,11 +105,8 @@ class PlanChoice:
 
         The planner needs a valid filter, which the constructor has checked unless its caller passed `is_valid`.
         """
-        collation = effective(self._given_collation, collection.collation)
-        if collation != self._query.collation:
-            self._query = self._query._replace(collation=collation)
-            self._filter, self._sort_key = None, self._query.compile_sort()
-        query = self._query
+        self._adopt_collation(collection)
+        query, collation = self._query, self._query.collation
         self.placed, self.buckets = None, ()
         if query.sample and not self._state.is_at_one_moment:
             return [Plan(Sampler(self._state, query.sample), is_exact=True, needs_filter=False)]
@@ -103,6 +117,29 @@ class PlanChoice:
             return self._plans_of(collection, spec)
         except DocumentError as error:
             raise with_way_out(error, self._state.client.declarations.get(collection.namespace)) from None
+
+    def settle_for(self, collection: Collection) -> None:
+        """Let the filter and the sort work without a plan. A search needs its index. Raises DocumentError."""
+        if self._search is None:
+            self._adopt_collation(collection)
+        else:
+            self.plans_for(collection)
+
+    def order_of_ties(self, collection: Collection) -> int:
+        """Return the direction of the `_id`s in which all plans order equal results, or 0 if one has another order."""
+        plans, query = self.plans_for(collection), self._query
+        direction = direction_of(plans)
+        if not any(plan.is_sorted for plan in plans):
+            return direction
+        total = query._replace(sort={**query.sort, TIES: direction}, form=None)
+        with_ids = PlanChoice(self._state, self._namespace, total, is_valid=True).plans_for(collection)
+        return direction if all_agree(plans, with_ids) else 0
+
+    def _adopt_collation(self, collection: Collection) -> None:
+        collation = effective(self._given_collation, collection.collation)
+        if collation != self._query.collation:
+            self._query = self._query._replace(collation=collation)
+            self._filter, self._sort_key = None, self._query.compile_sort()
 
     def _plans_of(self, collection: Collection, spec: Mapping[str, Any]) -> Sequence[Plan]:
         query, collation = self._query, self._query.collation

@@ -38,6 +38,7 @@ from zkv.documents.store.reading.replaced_indexes import reopened
 from zkv.documents.store.reading.result_entries import result_entries, skip_ids
 from zkv.documents.store.reading.sort_prefilter import SortPrefilter
 from zkv.documents.store.reading.sorting import SortedDocuments
+from zkv.documents.store.reading.ties import direction_of, with_ties
 from zkv.documents.store.reading.transaction_scans import searching
 from zkv.documents.store.reading.unchecked_requests import without_probing
 from zkv.documents.store.sources.bare_ids import BareId
@@ -71,6 +72,9 @@ class Matches(PlanChoice):
     is_returned_whole = is_grouped = False  # what the caller does with the matches
     expiry: Expiry | None = None  # the documents that the run leaves out, by the time of its beginning
     keys_counted = 0  # index entries that a count has read in place of documents
+    lacks_copy: str | None = None  # why no copy answers; empty while one is to come; None: the store has no copies
+    _served: Sequence[Stored] | None = None
+    _ties: tuple[Collection, int] | None = None  # the direction of the first plans for this state of the collection
     _progress: Progress | None = None  # with a contest, or once a plan with an index needs a second page
     _entries: Sequence[IndexSource] = ()  # those of `_source`, while the skip can use them
     _examined = 0  # documents that were read
@@ -139,6 +143,11 @@ class Matches(PlanChoice):
         """
         return self._from_beginning(consume, may_mix=False)
 
+    def serve(self, page: Sequence[Stored]) -> None:
+        """Take all results from a copy. `next_page` returns them without a request."""
+        assert not self.is_begun
+        self._served = page
+
     def next_page(self, wanted: int | None = None) -> Steps[Sequence[Stored]]:
         """Return about `wanted` further documents. A `wanted` of None means that the caller will read all.
 
@@ -147,6 +156,9 @@ class Matches(PlanChoice):
         """
         if self.is_finished:
             return []
+        if self._opened is None and self._served is not None:
+            self.is_finished = True
+            return self._served
         if self._opened is None:
             return (yield from self._from_beginning(partial(self._first_page, wanted), may_mix=True))
         if self._is_repeatable:
@@ -160,9 +172,9 @@ class Matches(PlanChoice):
             self._left -= len(page)
             self.is_finished = self.is_finished or not self._left
         self._found += len(page)
-        if self._examined >= READ_MIN and self.is_finished:
+        if self._examined >= READ_MIN and self.is_finished and self.lacks_copy != "":
             counts = Counts(self._examined, self._matched, self._found, self._sorted is not None, self.is_grouped)
-            report_slow(self._state, self._opened.collection, self._query, counts, self._gain)
+            report_slow(self._state, self._opened.collection, self._query, counts, self._gain, self.lacks_copy or "")
         return page
 
     def _judge_page(self, read: Sequence[Stored], discarded: int) -> None:
@@ -189,7 +201,10 @@ class Matches(PlanChoice):
                 may_mix=may_mix,
                 guard=self.guard(opened),
             )
-            if not self._list_plans(opened.collection):
+            has_contest = self._list_plans(opened.collection)
+            if self._sort_key is not None and (self._ties is None or self._ties[0] is not opened.collection):
+                self._ties = opened.collection, direction_of(self.plans)
+            if not has_contest:
                 return steps
             steps = self._after_opening(opened.collection, steps)
             return steps if self._state.is_at_one_moment else without_probing(steps)
@@ -425,7 +440,8 @@ class Matches(PlanChoice):
         if self._state.reads is not None:
             self._state.reads.documents += documents
 
-    def _sort_keys(self, page: Sequence[Stored]) -> Iterable[Any]:
+    def sort_keys(self, page: Sequence[Stored]) -> Iterable[Any]:
+        """Return the key of each document in the query's sort."""
         assert self._sort_key is not None
         return map(self._sort_key, decoded_page(page, sort_paths(self._query.sort)))
 
@@ -435,9 +451,10 @@ class Matches(PlanChoice):
         found, prefilter = SortedDocuments(most, self._state.disk), SortPrefilter(self._query, most)
         if self._search is not None and sorts_by_score(self._query.sort):
             return (yield from self._sort_by_score(found, BestMatches(self._search, self._query, most)))
+        assert self._ties is not None
         while not self.is_finished:
             page = prefilter.candidates((yield from self._filtered_page(limits.PAGE_ROWS)))
-            found.add(page, self._sort_keys(page))
+            found.add(page, with_ties(self.sort_keys(page), page, self._ties[1]))
             if self._contest is not None and not self.is_finished and (yield from self._review()):
                 return None
         return found
@@ -448,6 +465,6 @@ class Matches(PlanChoice):
         self._page_rows = min(self._page_rows, best.wanted)
         while not self.is_finished:
             page = yield from self._filtered_page(best.wanted)
-            found.add(page, best.keys(page, self._sort_keys(page)))
+            found.add(page, with_ties(self.sort_keys(page), page, 1))
             self.is_finished = self.is_finished or best.is_complete_with(page, self._opened.best_unread)
         return found

@@ -1,0 +1,247 @@
+"""Answers one question from the table of a copy: finds, orders, counts and groups its matches.
+
+The columns decide about most documents. The query's own filter tests the doubtful ones, and always those that a column
+calls unusual. So a document in an older form is converted at each call, by the validators of that caller.
+"""
+
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from itertools import compress, filterfalse, islice, pairwise
+from math import fsum
+from operator import neg
+from typing import Any, Final
+
+from zkv.documents.aggregation.accumulators import TIMES
+from zkv.documents.meter import each, ordered
+from zkv.documents.query.sort import TIES
+from zkv.documents.query.used_paths import Paths, sort_paths
+from zkv.documents.store.catalogue.forms import Lens
+from zkv.documents.store.copies import keys
+from zkv.documents.store.copies.columns import UNUSUAL, Column, Definition, each_key
+from zkv.documents.store.copies.question import Declined, Question
+from zkv.documents.store.copies.selections import Selected
+from zkv.documents.store.copies.table import Table
+from zkv.documents.store.indexes.ranked_text import SCORE_BYTES
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.collection import Collection
+from zkv.documents.store.layout.exact_bson import exact_documents
+from zkv.documents.store.layout.page_decoding import decoded_page, exact_page
+from zkv.documents.store.layout.pages import Page
+from zkv.documents.store.reading.query_execution import Matches
+from zkv.documents.store.reading.ties import with_ties
+from zkv.documents.text.scores import orders_ties_by_id, sorts_by_score, uses_score
+from zkv.documents.values.keys import decoded_double, encode_key
+
+UNUSUAL_MAX = 64  # documents; with more, an index on the nodes can be faster than their conversion
+SORTED_MAX = 256  # matches that are sorted without a column
+WORTH_A_COLUMN = 32  # so many matches
+_TESTED_AT_ONCE: Final = 32  # of the doubtful documents in an order
+SPARSE = 16  # to sort one match costs as much as to pass so many entries of a column
+
+
+class Answers:
+    """The matches of a query in one table. The constructor and the methods raise Declined and DocumentError.
+
+    `wish` gets a column that would make the query faster.
+    """
+
+    def __init__(
+        self,
+        matches: Matches,
+        question: Question,
+        table: Table,
+        collection: Collection,
+        wish: Callable[[Definition], None],
+    ) -> None:
+        self._matches, self._question, self._query = matches, question, question.query
+        self._table, self._collection, self._wish = table, collection, wish
+        self._columns = {name: column for name in question.columns if (column := table.column(name)) is not None}
+        if len(self._columns) < len(question.columns):
+            raise Declined("")
+        self._unusual = set[int]().union(*map(Column.unusual, self._columns.values()))
+        if len(self._unusual) > UNUSUAL_MAX:
+            raise Declined("many documents have its fields in an older form, which `zkv migrate` would rewrite")
+        self._unusual_matches = self._tested(list(self._unusual))
+        if self._unusual_matches and question.text is not None:
+            raise Declined("it finds a text in an older form, which `zkv migrate` would rewrite")
+        if self._unusual_matches and question.expiry is not None:
+            question.expiry.require_live_in(self._query.form, table.page(self._unusual_matches))
+
+    def count(self) -> int:
+        """Return the number of matches, whatever the skip and the limit are."""
+        return len(self._usual_matches()) + len(self._unusual_matches)
+
+    def page(self, most: int) -> Page:
+        """Return the results in their order, unless they are more than `most`. Without a sort, that is by `_id`."""
+        query = self._query
+        wanted = query.skip + min(query.limit or most + 1, most + 1)
+        if query.sort and self._unusual_matches and query.form is not None:
+            self._require_place(query.form.lens(sort_paths(query.sort), True))
+        if not query.sort:
+            slots = [*self._usual_matches(), *self._unusual_matches]
+            slots = slots if len(slots) > most else sorted(slots, key=self._table.row_keys.__getitem__)
+        elif TIES in query.sort or uses_score(query.sort):
+            slots, _ = self._first(wanted, query.sort.get(TIES, 1))
+        else:
+            slots, has_ties = self._first(wanted + 1, 1)
+            if has_ties and (ties := self._matches.order_of_ties(self._collection)) != 1:
+                if not ties:
+                    raise Declined("an index orders its equal results; add a unique field to the sort")
+                slots, _ = self._first(wanted, ties)
+        if len(slots := slots[query.skip : wanted]) > most:
+            raise Declined("its results do not fit into one batch")
+        return self._table.page(slots)
+
+    def with_each_key(self, name: Hashable) -> Page:
+        """Return matches that together have each key of all matches in this column."""
+        slots, found = self._in_order_of_ids(self._usual_matches())[::-1], dict[bytes, int]()
+        firsts = dict(zip(map(self._columns[name].of_slot.__getitem__, slots), slots, strict=True))
+        for own, slot in each(sorted(firsts.items(), key=lambda item: self._table.row_keys[item[1]])):
+            for key in each_key(own):
+                found.setdefault(key, slot)
+        return self._table.page(self._in_order_of_ids({*found.values(), *self._unusual_matches}))
+
+    def tallied(self, name: Hashable, paths: Paths) -> list[Document]:
+        """Decode the keys of the matches in a column of `of_counting`, each once and with its number as TIMES.
+
+        The unusual matches follow whole, as the caller sees them at the paths.
+        """
+        slots, times = self._in_order_of_ids(self._usual_matches()), Counter[bytes]()
+        for own, count in each(Counter(map(self._columns[name].of_slot.__getitem__, slots)).items()):
+            for key in each_key(own):
+                times[key] += count
+        rows = [{**row, TIMES: count} for row, count in zip(exact_documents(list(times)), times.values(), strict=True)]
+        page = self._table.page(self._unusual_matches)
+        return [*rows, *self._matches.in_form(page, exact_page(page), paths)]
+
+    def _require_place(self, lens: Lens) -> None:
+        """An index has an invalid document at the place of a default that it lacks, and a sort in memory at null."""
+        if not lens.passes(list(map(lens.shown, decoded_page(self._table.page(self._unusual_matches), None)))):
+            raise Declined("the model cannot read a sorted field of one of its matches")
+
+    def _in_order_of_ids(self, slots: Iterable[int]) -> list[int]:
+        """Under a collation, the first of equal texts stands for all. Without one, the order of slots will do."""
+        return list(slots) if self._query.collation is None else sorted(slots, key=self._table.row_keys.__getitem__)
+
+    def _select(self, within: set[int]) -> Selected:
+        sure, possible = self._question.selection.select(self._columns, within)
+        return Selected(sure - self._unusual, possible - self._unusual) if self._unusual else Selected(sure, possible)
+
+    def _usual_matches(self, within: set[int] | None = None) -> set[int]:
+        if within is not None and not within:
+            return within
+        sure, possible = self._select(self._table.live if within is None else within)
+        return sure if len(sure) == len(possible) else sure.union(self._tested(list(possible - sure)))
+
+    def _tested(self, slots: list[int]) -> list[int]:
+        """Return the slots whose documents pass the query's filter, and have not expired."""
+        if not slots:
+            return slots
+        filter, expiry, page = self._matches.filter, self._question.expiry, self._table.page(slots)
+        documents = exact_page(page) if filter.tests_types else decoded_page(page, None)
+        if expiry is None:
+            return list(compress(slots, map(filter.matches, documents)))
+        return list(compress(slots, [not expiry.has(one) and filter.matches(one) for one in documents]))
+
+    def _matching(self, slots: Iterable[int], selected: Selected) -> Iterator[int]:
+        """Yield the matches among these slots, in their order. Doubtful ones are tested only as far as needed."""
+        candidates = filter(selected.possible.__contains__, slots)
+        while part := list(islice(candidates, _TESTED_AT_ONCE)):
+            doubtful = list(filterfalse(selected.sure.__contains__, part))
+            failed = set(doubtful).difference(self._tested(doubtful))
+            yield from filterfalse(failed.__contains__, part)
+
+    def _first(self, wanted: int, ties: int) -> tuple[list[int], bool]:
+        """Return the first matches after the query's position, and whether two of them are equal in its sort."""
+        query = self._query
+        if uses_score(query.sort):
+            is_ranked = sorts_by_score(query.sort) and orders_ties_by_id(query.sort, is_by_bytes=False)
+            return (self._best(wanted), False) if is_ranked else self._sorted(self._few_matches(), wanted, ties)
+        definition = keys.of_order(query.given_sort, ties, query.collation)
+        column = self._table.column(definition.name)
+        if column is None:
+            return self._sorted(self._few_matches(definition), wanted, ties)
+        found = list(islice(self._in_column(column, self._position(ties), wanted), wanted))
+        if others := [*self._unusual_matches, *self._usual_matches(set(column.unusual()))]:
+            if len(others) > SORTED_MAX:
+                raise Declined("many of its matches have very long values in the fields of its sort")
+            return self._sorted([*found, *others], wanted, ties)
+        row_keys, id_at = self._table.row_keys, self._table.id_at
+        values = [each_key(column.of_slot[slot])[0][: id_at - len(row_keys[slot])] for slot in each(found)]
+        return found, len(set(values)) < len(values)
+
+    def _position(self, ties: int) -> bytes:
+        """Return the key in the column of the order after which the results begin."""
+        query, sort = self._query, self._query.given_sort
+        if query.after is None:
+            return UNUSUAL
+        values = [query.after[path] for path in sort]
+        if (key := keys.order_key(sort, values, query.after[TIES], ties, query.collation)) == UNUSUAL:
+            raise Declined("its page begins after a very long value")
+        return key
+
+    def _in_column(self, column: Column, after: bytes, wanted: int) -> Iterator[int]:
+        """Yield the usual matches in the order of a column. While that is cheaper, only its next slots are selected."""
+        live, start, count = self._table.live, bisect_right(column.keys, after), 4 * wanted
+        size = self._question.selection.size(self._columns, len(live))
+        while SPARSE * count < size and start < len(column.slots):
+            part = column.slots[start : start + count]
+            yield from self._matching(part, self._select(set(part)))
+            start, count = start + count, 2 * count
+        if start >= len(column.slots):
+            return
+        selected = self._select(live)
+        if SPARSE * len(selected.possible) > len(column.slots):
+            yield from self._matching(column.slots[start:], selected)
+            return
+        key_of: Callable[[int], Any] = column.of_slot.__getitem__
+        slots = sorted(selected.possible, key=key_of)
+        yield from self._matching(
+            slots[bisect_right(slots, column.keys[start - 1], key=key_of) if start else 0 :], selected
+        )
+
+    def _few_matches(self, lacking: Definition | None = None) -> list[int]:
+        """Return all matches, unless they are too many to sort without the `lacking` column."""
+        sure, possible = selected = self._select(self._table.live)
+        if lacking is not None and len(possible) > WORTH_A_COLUMN:
+            self._wish(lacking)
+        found = [] if len(sure) > SORTED_MAX else list(islice(self._matching(possible, selected), SORTED_MAX + 1))
+        if max(len(sure), len(found)) > SORTED_MAX:
+            raise Declined("" if lacking is not None else "its sort has the score of a search and other fields")
+        return found + self._unusual_matches
+
+    def _sorted(self, slots: Sequence[int], wanted: int, ties: int) -> tuple[list[int], bool]:
+        """Do what `_first` does for these matches, by the query's own sort key."""
+        query, page = self._query, self._table.page(slots)
+        page.documents = list(decoded_page(page, None))
+        found = list(zip(with_ties(self._matches.sort_keys(page), page, ties), slots, strict=True))
+        if query.after is not None:
+            last = query.key_at(query.after)
+            found = [one for one in found if last < one[0][0]]
+        first = ordered(found)[:wanted]
+        return [slot for _, slot in first], any(one[0][0] == other[0][0] for one, other in pairwise(first))
+
+    def _best(self, wanted: int) -> list[int]:
+        """Return the first matches of a search by their scores, which are the sums of those of their clauses."""
+        question, row_keys, id_at = self._question, self._table.row_keys, self._table.id_at
+        selected = self._select(self._table.live)
+        slots = list(selected.possible)
+        scores = [_scores(self._columns[question.text], bounds, slots) for bounds in each(question.clauses)]
+        totals = list(map(fsum, zip(*scores, strict=True)))
+        ranks = list(zip(map(neg, totals), map(row_keys.__getitem__, slots), slots, strict=True))
+        if len(self._collection.prefixes) > 1 or self._query.after is not None:
+            ranks = [(score, key[id_at:], slot) for score, key, slot in each(ranks)]
+        if (after := self._query.after) is not None:
+            last = -after[next(iter(self._query.sort))], encode_key(after[TIES])
+            ranks = [one for one in each(ranks) if one[:2] > last]
+        return list(islice(self._matching((slot for _, _, slot in ordered(ranks)), selected), wanted))
+
+
+def _scores(column: Column, bounds: Sequence[bytes], slots: Sequence[int]) -> list[float]:
+    """Return for each slot its best score among the entries of a text index in these ranges, or else 0."""
+    runs = [(key[-SCORE_BYTES:], run) for place in column.places(bounds) for key, run in column.runs(place)]
+    best: dict[int, float] = {}
+    for score, run in each(sorted(runs, key=lambda one: one[0], reverse=True)):  # the best score comes last
+        best |= dict.fromkeys(column.slots[run], decoded_double(score, descending=True))
+    return [best.get(slot, 0.0) for slot in slots]

@@ -1,0 +1,80 @@
+"""What each kind of query asks of a copy: the columns that it needs beside those of its filter, and its answer."""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from zkv.documents.aggregation.pipeline import Pipeline
+from zkv.documents.aggregation.tallies import Counting, counting_of
+from zkv.documents.aggregation.used_paths import pipeline_paths
+from zkv.documents.query.used_paths import Paths
+from zkv.documents.store.copies import keys
+from zkv.documents.store.copies.answers import Answers
+from zkv.documents.store.copies.attempts import Ask, by_copy
+from zkv.documents.store.copies.question import Declined, Question
+from zkv.documents.store.layout import limits
+from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.pages import Page
+from zkv.documents.store.layout.requests import Steps
+from zkv.documents.store.layout.stored_documents import Stored
+from zkv.documents.store.reading.query_execution import Matches
+
+Counts = tuple[list[Document], Sequence[Stored]]  # documents that stand for TIMES others, and stored ones
+
+
+def at_one_moment[T](matches: Matches, ask: Ask[Page], consume: Callable[[], Steps[T]]) -> Steps[T]:
+    """Do what `Matches.at_one_moment` does, but let `consume` take the page of a copy if that answers."""
+
+    def use(page: Page) -> "Steps[T]":  # without quotes, each call would build the type
+        matches.serve(page)
+        return consume()
+
+    return by_copy(matches, ask, use, matches.at_one_moment(consume))
+
+
+def results(most: int, bytes_max: int) -> Ask[Page]:
+    """Ask for all results, if they fit into a batch with these limits."""
+
+    def answer(answers: Answers) -> Page:
+        page = answers.page(most)
+        if sum(map(len, page.contents)) > bytes_max:
+            raise Declined("its results do not fit into one batch")
+        return page
+
+    return lambda _: answer
+
+
+def count(_: Question) -> Callable[[Answers], int]:
+    """Ask for the number of matches."""
+    return Answers.count
+
+
+def distinct(path: str) -> Ask[Page]:
+    """Ask for matches that together have all different values at the path."""
+
+    def ask(question: Question) -> Callable[[Answers], Page]:
+        question.read(frozenset((path,)))
+        return partial(Answers.with_each_key, name=question.need(keys.of_distinct(path)))
+
+    return ask
+
+
+def documents_of(pipeline: Pipeline) -> Ask[Counts] | str:
+    """Ask for the input of a pipeline's stages, or say why a copy does not supply it.
+
+    Stages such as `$first` depend on the order of their input. So they must only count, or the query must be sorted.
+    """
+    if pipeline.foreign or pipeline.output is not None:
+        return "its pipeline joins or writes"
+    stages, pushed = pipeline.stages.parsed, pipeline.pushed
+    counting = None if pushed.skip or pushed.limit else counting_of(stages)
+    if counting is not None:
+        return partial(_tally, counting, pipeline_paths(stages))
+    if not pushed.sort:
+        return "its pipeline neither counts by fields, nor begins with a sort"
+    return lambda question: lambda answers: ([], results(limits.PAGE_ROWS, limits.PAGE_BYTES)(question)(answers))
+
+
+def _tally(counting: Counting, paths: Paths, question: Question) -> Callable[[Answers], Counts]:
+    question.read(paths)
+    name = question.need(keys.of_counting(counting))
+    return lambda answers: (answers.tallied(name, paths), ())

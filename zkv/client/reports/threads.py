@@ -7,13 +7,13 @@ from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
 from queue import Empty, SimpleQueue
-from threading import Event, Thread, current_thread, main_thread
+from threading import Thread, current_thread, main_thread
 from typing import Final
 
 from zkv.client import guards
 from zkv.client.reports.deadlines import POLL_S, Deadline
 
-_SIGNALS: Final = tuple(signal.Signals)
+_SIGNALS: Final = (signal.SIGTERM, *signal.Signals)  # the first one most often has a handler
 _SIGNALLED: Final = "Query interrupted"
 _IDLE_S: Final = 1  # a thread waits so long for further work, because a new one slows a small report by a fifth
 
@@ -73,13 +73,20 @@ def _has_own_handlers() -> bool:
 
 
 def _in_thread[R](work: Callable[[], R], deadline: Deadline) -> R:
-    done = Event()
+    done = SimpleQueue[Future[R]]()
     try:
-        (outcome := started(work)).add_done_callback(lambda _: done.set())
-        while not done.wait(POLL_S):  # a signal that another thread has received does not end the wait
+        started(work).add_done_callback(done.put)
+        while (outcome := _next(done)) is None:  # a signal that another thread has received does not end the wait
             pass
     except BaseException:
         while deadline.cancel():
-            done.wait(POLL_S)
+            _next(done)
         raise
     return outcome.result()
+
+
+def _next[T](queue: SimpleQueue[T]) -> T | None:
+    try:
+        return queue.get(timeout=POLL_S)
+    except Empty:
+        return None

@@ -90,7 +90,7 @@ def json_type(shape: Shape, values: Values) -> ColumnType:
     """Return the type that holds any value."""
 
     def convert(stored: Any, digits: Digits) -> Any:
-        digits.forms.add(value := as_json(stored, shape, values))
+        digits.forms.uncounted.append(value := as_json(stored, shape, values))
         return value
 
     return ColumnType("JSON", convert, numbers=(((), "json"),))

@@ -6,12 +6,13 @@ For `$group`, 1, 1.0 and Decimal("1.00") are one value, and so are None and a mi
 from collections import Counter, defaultdict
 from collections.abc import Set
 from decimal import Decimal
+from itertools import chain
 from math import copysign
 from typing import Any, Final, NamedTuple
 
 _PATHS_MAX: Final = 4_096  # of one column, whose names can be data
 _FURTHER: Final = ("*",)  # stands for all further paths
-_NAN_TEXTS: Final = ("nan", "NaN")
+_NAN_TEXTS: Final = frozenset(("nan", "NaN"))
 _NUMBER_STARTS: Final = frozenset("-0123456789")
 _WHOLE: Final = frozenset(("int", "whole float", "negative zero"))
 _LIKE_DECIMALS: Final = _WHOLE | {"fraction", "digits"}
@@ -31,21 +32,30 @@ class JsonForms:
     def __init__(self) -> None:
         self._counts: dict[tuple[str, ...], Counter[Form]] = defaultdict(Counter)
         self.nans: set[tuple[str, ...]] = set()
+        self.uncounted: list[Any] = []  # results of `as_json`
 
-    def add(self, value: Any, path: tuple[str, ...] = ()) -> None:
-        """Note a result of `as_json`."""
-        kind = type(value)
-        if kind is list and value:
-            for one in value:
-                self.add(one, path)
-            return
-        if kind is dict:
-            for name, one in value.items():
-                self.add(one, (*path, name.lower()))
-        elif (kind is str and value in _NAN_TEXTS) or (kind is Decimal and value.is_nan()):
+    def count(self) -> None:
+        """Count the new values. All values of one path take far less time together than one by one."""
+        pending: list[tuple[list[Any], tuple[str, ...]]] = [(self.uncounted, ())]
+        self.uncounted = []
+        for values, path in pending:  # level by level, so that the short paths are among those that are kept
+            for kind in set(map(type, values)):
+                own: list[Any] = [one for one in values if type(one) is kind]
+                if kind is list:
+                    pending.append((list(chain.from_iterable(own)), path))
+                    own = [one for one in own if not one]
+                elif kind is dict:
+                    pending += [(inner, (*path, name.lower())) for name, inner in _by_name(own).items()]
+                if own:
+                    self._add(own, kind, path)
+
+    def _add(self, values: list[Any], kind: type, path: tuple[str, ...]) -> None:
+        if (kind is str and not _NAN_TEXTS.isdisjoint(values)) or (
+            kind is Decimal and any(map(Decimal.is_nan, values))
+        ):
             self.nans.add(path)
-        counts = self._counts
-        counts[path if len(counts) < _PATHS_MAX or path in counts else _FURTHER][_form(value)] += 1
+        counts = self._counts[path if len(self._counts) < _PATHS_MAX or path in self._counts else _FURTHER]
+        counts.update(map(_form, values) if kind in (str, float, Decimal) else {_form(values[0]): len(values)})
 
     def within(self, path: tuple[str, ...]) -> dict[tuple[str, ...], set[Form]]:
         """Return the forms at and below a path, by the rest of their paths."""
@@ -65,6 +75,14 @@ def are_unlike(forms: Set[Form]) -> bool:
     if len(others & _WHOLE) > 1 or {"null", "missing"} <= others or (decimals and others & _LIKE_DECIMALS):
         return True
     return any(one.ends_in_zero and other.places < one.places for one in decimals for other in decimals)
+
+
+def _by_name(objects: list[dict[str, Any]]) -> dict[str, list[Any]]:
+    found = defaultdict[str, list[Any]](list)
+    for one in objects:
+        for name, value in one.items():
+            found[name].append(value)
+    return found
 
 
 def _form(value: Any) -> Form:

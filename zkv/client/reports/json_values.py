@@ -24,11 +24,11 @@ _AS_STORED: Final = frozenset((NoneType, str, bool, int))
 def as_json(stored: Any, shape: Shape, values: Values) -> Any:
     """Return the value with the names of Python, without secrets, and with only classes that the encoder knows."""
     kind = type(stored)
-    if kind in _AS_STORED:
+    if kind in _AS_STORED or (isinstance(stored, float) and isfinite(stored)):
         return stored
     if kind is list:
         items = shape.items if shape.items.options and shape is not ANY else shape
-        return [as_json(one, items, values) for one in stored]
+        return [one if type(one) in _AS_STORED else as_json(one, items, values) for one in stored]
     if kind is dict or kind is DBRef:
         return _object(stored if kind is dict else dict(stored.as_doc()), shape, values)
     if kind is datetime:
@@ -41,7 +41,7 @@ def as_json(stored: Any, shape: Shape, values: Values) -> Any:
 def _object(stored: dict[str, Any], shape: Shape, values: Values) -> dict[str, Any]:
     entries = shape.entries if shape.entries.options and shape is not ANY else ANY
     if not shape.models:
-        return {name: as_json(one, entries, values) for name, one in stored.items()}
+        return {name: one if type(one) in _AS_STORED else as_json(one, entries, values) for name, one in stored.items()}
     fields, found = _fields(shape, values.model_of(stored, shape)), {}
     for name, one in stored.items():
         if field := fields.get(name):
@@ -67,7 +67,7 @@ def _fields(shape: Shape, model: Any) -> dict[str, Field | None]:
 
 def _scalar(stored: Any) -> Any:
     if isinstance(stored, float):
-        return stored if isfinite(stored) else str(stored)
+        return str(stored)
     if isinstance(stored, Int64):
         return int(stored)
     if isinstance(stored, Decimal128):

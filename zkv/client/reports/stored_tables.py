@@ -170,6 +170,8 @@ class StoredTable:
         values = [self._values(place, rows, documents, misfits) for place in self._columns]
         for column, measures in zip(self.need.used, before, strict=True):
             self._find_causes(column, measures, rows, documents)
+            for path in [path for path, kind in column.type.numbers if kind == "json"]:
+                self.digits[column.name].at(path).forms.count()
         texts = [json.dumps(misfits[at]) if at in misfits else None for at in range(len(documents))]
         if dates := [one for one in (*(expires or ()), self._first_expiry) if one is not None]:
             self._first_expiry = min(dates)

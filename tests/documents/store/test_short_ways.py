@@ -8,9 +8,11 @@ import bson
 import pytest
 from bson import SON, Binary, Decimal128, Int64, ObjectId
 
+from tests.client.models.memory_database import database
 from tests.documents.store.shop import USERS, Shop, shop_with
 from zkv.documents.errors import DocumentError
 from zkv.documents.limits import DOCUMENT_LEVELS_MAX
+from zkv.documents.store.writing import row_operations
 from zkv.documents.updates import compile_update
 from zkv.documents.values import encode_key
 
@@ -70,3 +72,25 @@ def test_a_count_by_ids_takes_one_request(filter: dict[str, Any]) -> None:
     before = shop.memory.requests
     assert shop.run(shop.client.count(USERS, filter)) == 1
     assert shop.memory.requests == before + 1
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize(
+    ("update", "is_computed", "tag"),
+    [
+        ({"$inc": {"n": 1}}, False, "b"),
+        ({"$push": {"a.tags": "c"}}, True, "c"),
+        ({"$set": {"a.tags.1": "c"}}, True, "c"),
+        ({"$rename": {"other": "a"}}, True, "c"),
+        ([{"$set": {"a.tags": ["c"]}}], True, "c"),
+    ],
+)
+def test_an_update_computes_only_the_entries_of_fields_that_it_touches(update, is_computed, tag, monkeypatch) -> None:
+    shop, computed, usual = Shop(), [], row_operations.entries_of
+    users = database(shop).collection("users")
+    users.create_index("a.tags")
+    users.insert_one({"_id": 1, "a": {"tags": ["a", "b"]}, "other": {"tags": ["c"]}})
+    monkeypatch.setattr(row_operations, "entries_of", lambda *given: computed.append(given) or usual(*given))
+    users.update_one({"_id": 1}, update)
+    assert bool(computed) == is_computed
+    assert [one["_id"] for one in users.find({"a.tags": tag}, hint="a.tags_1")] == [1]

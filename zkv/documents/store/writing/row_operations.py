@@ -4,7 +4,7 @@ A new document is put on condition that its key is absent, and a changed one on 
 was read. `indexes.unique_keys` builds the operations that keep a unique index free of duplicates.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
@@ -85,7 +85,7 @@ def change_of(collection: Collection, effect: Effect, *, validates: bool | Write
 
     Raises NewMultikey, or DocumentError if the collection refuses the document.
     """
-    old, new, is_changed, _ = effect
+    old, new, is_changed, _, _ = effect
     document = old or new
     if not is_changed or document is None:
         return None
@@ -129,8 +129,10 @@ def _change_in(
     collection: Collection, bucket: int, encoded: bytes, effect: Effect, entries: list[EntryOperation]
 ) -> Change:
     """Build a change within one bucket. The operations on its index entries are added to `entries`."""
-    old, new, _, description = effect
+    old, new, _, description, kept = effect
     for index in collection.indexes:
+        if kept and _reads_only(index, kept):
+            continue
         if old is not None and new is not None and has_same_entries(index, old.document, new.document):
             continue
         if "collation" in index.options and new is not None:
@@ -159,6 +161,13 @@ def _change_in(
         exact = keyed.exact
         description = with_key(description or describe(INSERT, exact["_id"]), key_values(collection, exact))
     return Change(bucket, encoded, document_key(collection, bucket, encoded), old, new, description, entries)
+
+
+def _reads_only(index: Index, names: Set[str]) -> bool:
+    """Whether the entries of an index surely depend only on these top-level fields."""
+    if index.kind or index.partial_filter is not None:
+        return False
+    return names >= {path.partition(".")[0] for path, _ in index.fields}
 
 
 def homes_of(collection: Collection, changes: Sequence[Change]) -> list[int]:

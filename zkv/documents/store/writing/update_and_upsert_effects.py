@@ -1,6 +1,6 @@
 """Decides what an update, delete or upsert makes of the document that it has found, without any request."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Set
 from typing import Any, NamedTuple, Protocol
 
 from zkv.documents.environment import Environment
@@ -89,13 +89,15 @@ class Effect(NamedTuple):
     """What a modification has done to one document.
 
     `before` is None if nothing matched. `after` is None if the document was deleted, or if nothing matched and nothing
-    was upserted. `description` describes an update or a replacement for change streams.
+    was upserted. `description` describes an update or a replacement for change streams. `kept` has top-level
+    fields whose values an update has not touched.
     """
 
     before: Stored | None = None
     after: NewDocument | None = None
     is_changed: bool = False
     description: bytes = b""
+    kept: Set[str] = frozenset()
 
 
 class Modification(NamedTuple):
@@ -132,7 +134,8 @@ def updated(update: Updating, stored: Stored, position: int | None, environment:
     new = changed_document(content, stored.encoded_id)
     found = None if update.is_replacement else differences(before, after, update.targets(old, position))
     description = describe(REPLACE, before["_id"]) if found is None else describe_update(before["_id"], found)
-    return Effect(stored, new, True, description)
+    kept = {name for name, value in old.items() if name in document and document[name] is value}
+    return Effect(stored, new, True, description, kept)
 
 
 def _exactly(content: bytes, compute: Callable[[], Document]) -> bytes:

@@ -13,6 +13,7 @@ from uuid import UUID, uuid4
 import pytest
 
 import zkv
+from zkv.client.models import methods
 from zkv.documents.store.catalogue import placements
 from zkv.testing.single_node import SingleNode
 
@@ -168,3 +169,24 @@ def test_two_transactions_that_race_for_the_first_write_share_the_unique_index(a
         list(threads.map(run, emails))
     with app.tenant("a"):
         assert sorted(one["email"] for one in app.collection("users", per_tenant=True).find()) == sorted(set(emails))
+
+
+@pytest.mark.interpreted
+def test_tenants_with_the_same_indexes_share_the_search_for_lacking_guard_indexes(app, monkeypatch) -> None:
+    def write(invoices: Any, tenant: str, number: int) -> None:
+        with app.tenant(tenant):
+            invoices.find_one()
+            invoices.insert_one(Invoice(number))
+
+    first = app.collection("invoices", Invoice, per_tenant=True, indexes=INDEXES)
+    app.tenants.create("c")
+    for tenant in "abc":
+        write(first, tenant, 1)
+    with app.tenant("c"):
+        first.raw.create_index("total", sparse=True)
+    searched, usual = [], methods.postpone_usual
+    monkeypatch.setattr(methods, "postpone_usual", lambda form, one: searched.append(one) or usual(form, one))
+    with zkv.connect() as client:
+        second = client.app(app.name).collection("invoices", Invoice, per_tenant=True, indexes=INDEXES)
+        counts = [write(second, tenant, 2) or len(searched) for tenant in "abc"]
+    assert counts == [1, 1, 2]

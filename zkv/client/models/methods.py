@@ -51,6 +51,7 @@ from zkv.documents.store.reading.unchecked_requests import without_checks
 from zkv.errors import InvalidRequest, ZkvError
 
 TENANTS_KEPT: Final = 2_048  # for so many, a handle remembers what it has checked in their collections
+_COMPLETE_KEPT: Final = 16  # the indexes of tenants differ in their multikey marks
 # The store gets the arguments as if a driver had sent them.
 _AS_SENT: Final = PythonTypes(CodecOptions(datetime_conversion=DatetimeConversion.DATETIME_AUTO))
 
@@ -80,6 +81,7 @@ class Declaration[M]:
         self.duplicates = TextDuplicates(self.form)
         self.in_database = lru_cache(TENANTS_KEPT)(self._copy_for)  # returns it for the database of a tenant
         self.indexes = DeclaredIndexes(self.mapping, indexes)
+        self.complete: list[object] = []  # recent sets of indexes that lack no usual guard index; tenants share it
         self.raw_types = PythonTypes(CodecOptions(uuid_representation=STANDARD, tz_aware=times != "naive"))
         self.beside = CollectionModels() if scope.models is None else scope.models.of(namespace, per_tenant=per_tenant)
         self.beside.add(self, repr([times, tag, *(vars(one) if type(one) is not str else one for one in indexes)]))
@@ -157,7 +159,7 @@ class ModelMethods[M]:
 
     def __init__(self, scope: Scope[Any], declared: Declaration[M]) -> None:
         declared.require_fit()
-        self._scope, self._admission = scope, declared.admission
+        self._scope, self._admission, self._complete = scope, declared.admission, declared.complete
         self._gated = gated = scope._replace(client_store=partial(declared.admission.of_client, scope.client_store))
         self._store = gated.store() if scope.buffer is None else declared.admission.gated(scope.store())
         self._namespace, self._mapping, self._form = declared.namespace, declared.mapping, declared.form
@@ -407,7 +409,10 @@ class ModelMethods[M]:
         form, collection = self._form, self._scope.client_store().cached(self._namespace)
         if collection is not None and collection is not form.guarded:
             form.guarded = collection
-            postpone_usual(form, collection)
+            if (indexes := (collection.indexes, collection.placement)) not in self._complete:
+                postpone_usual(form, collection)
+                if not form.postponed and not form.unbuildable:
+                    self._complete[:] = [indexes, *self._complete[: _COMPLETE_KEPT - 1]]
         return self._after_postponed(form, steps) if form.postponed else steps
 
     def _after_postponed[T](self, form: ModelForm[M], steps: Steps[T]) -> Steps[T]:

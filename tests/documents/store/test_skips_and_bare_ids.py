@@ -158,8 +158,8 @@ def test_a_late_page_reads_only_its_documents(spec: dict[str, Any], is_sharded: 
     fetched.clear()
     ids = [{"_id": one["_id"]} for one in page]
     assert shop.find(spec, sort={"a": -1}, skip=120, limit=5, projection=IDS) == ids
-    for last in ({"$project": IDS}, {"$group": {"_id": "$_id"}}):
-        assert shop.run(all_of(shop.client.aggregate(USERS, [*stages, last]))) == ids
+    for last, wanted in (({"$project": IDS}, ids), ({"$group": {"_id": "$_id"}}, sorted(ids, key=str))):
+        assert shop.run(all_of(shop.client.aggregate(USERS, [*stages, last]))) == wanted
     assert not fetched
 
 

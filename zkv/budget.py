@@ -16,17 +16,19 @@ _RETRY_MS: Final = 1_000
 class Budget:
     """The memory that the work of this process uses now. `PROCESS` is the only instance.
 
-    `size` is the sum of all charges. `cached_bytes` returns the size of the read cache, which leaves large work less
-    room.
+    `size` is the sum of all charges. `cached_bytes` and `copied_bytes` return the sizes of the read cache and of the
+    copies of collections, which leave large work less room.
     """
 
     def __init__(self) -> None:
         self.size = 0
         self.cached_bytes: Callable[[], int] = int
+        self.copied_bytes: Callable[[], int] = int
 
     def left(self, *, is_small: bool = False) -> int:
         """Return how many further bytes fit, which can be negative. Only small work may use the reserve."""
-        return limits.WORK_BYTES_MAX - (0 if is_small else limits.WORK_RESERVE_BYTES + self.cached_bytes()) - self.size
+        kept = 0 if is_small else limits.WORK_RESERVE_BYTES + self.cached_bytes() + self.copied_bytes()
+        return limits.WORK_BYTES_MAX - kept - self.size
 
 
 PROCESS: Final = Budget()

@@ -10,7 +10,7 @@ from zkv.documents.store.copies.pool import SWEEP_S, Copies, Pool
 from zkv.errors import InvalidRequest
 
 MEMORY_VARIABLE: Final = "ZKV_COPIES_MIB"
-_DEFAULT_MIB: Final = 128
+_DEFAULT_BYTES: Final = 128 * 1024 * 1024
 _REFRESH_S_MAX: Final = 1.0  # after this time, a call asks the nodes instead
 
 
@@ -20,7 +20,7 @@ class _SweptPool:
     def __init__(self) -> None:
         self._lock = RLock()
         self._is_sweeping = False
-        self.pool = Pool(_memory_bytes(), self._lock, self._begin_sweeps)
+        self.pool = Pool(memory_bytes(_DEFAULT_BYTES), self._lock, self._begin_sweeps)
 
     def _begin_sweeps(self) -> None:
         with self._lock:
@@ -39,8 +39,10 @@ class _SweptPool:
                 is_needed = self._is_sweeping = self.pool.sweep()
 
 
-def _memory_bytes() -> int:
-    text = os.environ.get(MEMORY_VARIABLE) or str(_DEFAULT_MIB)
+def memory_bytes(default: int) -> int:
+    """Return the memory that the setting gives to all copies of this process. Raises InvalidRequest."""
+    if not (text := os.environ.get(MEMORY_VARIABLE)):
+        return default
     if not text.isdecimal():
         what = f"{MEMORY_VARIABLE} must be a whole number of MiB, or 0 for no copies, not {text!r}"
         raise InvalidRequest(what, advice="correct the variable")

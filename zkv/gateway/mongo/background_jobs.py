@@ -2,8 +2,10 @@
 
 import asyncio
 import logging
+from functools import partial
 
 from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
+from zkv.documents.store.copies.pool import SWEEP_S
 from zkv.documents.store.operations.upkeep_duties import Duty
 from zkv.errors import ZkvError
 from zkv.gateway import client_log
@@ -18,12 +20,19 @@ log = logging.getLogger("zkv")
 async def keep_tidy(gateway: Gateway) -> None:
     """Run the background work: expiry, index builds, spreading of collections and garbage collection.
 
-    Only the primary does these, so that gateways do not duplicate them. Every gateway frees its own idle cursors. Each
-    job has its own loop, so that a slow or failing job does not delay the others.
+    Only the primary does these, so that gateways do not duplicate them. Every gateway frees its own idle cursors and
+    copies. Each job has its own loop, so that a slow or failing job does not delay the others.
     """
     store = gateway.store.acting_for(ALL_RIGHTS)
     duties = [*store.upkeep().duties, Duty("cut a large collection", store.cut_oversized)]
-    await asyncio.gather(keep_running("mongo", lambda: _end_idle(gateway)), *[_repeat(gateway, one) for one in duties])
+    own = [keep_running("mongo", partial(work, gateway)) for work in (_end_idle, _free_idle_copies)]
+    await asyncio.gather(*own, *[_repeat(gateway, one) for one in duties])
+
+
+async def _free_idle_copies(gateway: Gateway) -> None:
+    while gateway.copies is not None:
+        await asyncio.sleep(SWEEP_S)
+        gateway.copies.sweep()
 
 
 async def _end_idle(gateway: Gateway) -> None:

@@ -24,6 +24,7 @@ from zkv.documents.spilling.temporary_files import File
 from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS, NO_RIGHTS, Authority
 from zkv.documents.store.catalogue.index_usage import IndexUses, Reads
 from zkv.documents.store.catalogue.name_rules import check_name
+from zkv.documents.store.copies.pool import Pool
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import limits as store_limits
 from zkv.documents.store.layout.bson_codec import Document, decode
@@ -42,6 +43,7 @@ from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.activity import Activity
 from zkv.gateway.mongo.command_fields import GENERIC_FIELDS, INTEGER, check_value
 from zkv.gateway.mongo.command_table import Command, Needs, check_request, find_command
+from zkv.gateway.mongo.copies import store_with
 from zkv.gateway.mongo.cursors import Cursors
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.frames import Request
@@ -101,6 +103,7 @@ class Gateway:
 
     Fields:
 
+    - `copies`: if it is given, a store with copies of collections in this pool replaces `store`.
     - `store_without_users`: the store with all rights, for a cluster that has no users.
     - `is_stopping`: new commands are refused. `is_stopped`: running commands are interrupted, too.
     - `running`: the commands in progress, as an ordered set. `peers`: the open connections by id.
@@ -119,6 +122,7 @@ class Gateway:
     is_stopping: bool = False
     is_stopped: bool = False
     seen: SeenTime = field(default_factory=SeenTime)  # that of `client`; otherwise no stream begins at a reply's time
+    copies: Pool | None = None
     store_without_users: DocumentStore = field(init=False)
     times: ReplyTimes = field(init=False)
     transactions: Transactions = field(init=False)
@@ -131,7 +135,8 @@ class Gateway:
     parsing: asyncio.Lock = field(init=False, default_factory=asyncio.Lock)
 
     def __post_init__(self) -> None:
-        self.store, self.store_without_users = self.store.acting_for(NO_RIGHTS), self.store.acting_for(ALL_RIGHTS)
+        store = self.store if self.copies is None else store_with(self.copies, self.seen)
+        self.store, self.store_without_users = store.acting_for(NO_RIGHTS), store.acting_for(ALL_RIGHTS)
         self.times = ReplyTimes(self.seen, self.replica_set.number, self.store.clock)
         self.store.clock.own_commits.has_other_gateways = lambda: self.replica_set.has_others
         self.replica_set.on_join = self.times.avoid_gateways

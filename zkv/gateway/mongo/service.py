@@ -13,6 +13,7 @@ from zkv.gateway.mongo.background_jobs import keep_tidy
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.computed_collections import documents_for_worker
 from zkv.gateway.mongo.connection import Connection
+from zkv.gateway.mongo.copies import new_pool
 from zkv.gateway.mongo.fail_points import FailPoints
 from zkv.gateway.mongo.limits import TEMPORARY_BYTES_MAX
 from zkv.gateway.mongo.replica_set import ReplicaSet
@@ -55,7 +56,13 @@ class MongoService:
         replica_set.may_lead = workers.number == 1
         files = TemporaryFiles((TEMPORARY_BYTES_MAX if temporary_bytes is None else temporary_bytes) // workers.total)
         self._gateway = Gateway(
-            client, replica_set, access=access, fail_points=fail_points, temporary_files=files, seen=seen_time(client)
+            client,
+            replica_set,
+            access=access,
+            fail_points=fail_points,
+            temporary_files=files,
+            seen=seen_time(client),
+            copies=new_pool(),
         )
         self._connections = self._gateway.access.connections.of("mongo")
         self._new_connection = WorkerConnection if workers.others else Connection
@@ -84,3 +91,4 @@ class MongoService:
         self._gateway.is_stopped = True
         await finish_commands(self._connections, _REPLY_S)
         self._connections.abort()
+        self._gateway.store.free_copies()

@@ -10,6 +10,7 @@ from zkv.documents.query import is_plain
 from zkv.documents.query.used_paths import has_expression
 from zkv.documents.store.capped.options import cap_of
 from zkv.documents.store.catalogue.expiry import can_expire, read_expiry
+from zkv.documents.store.catalogue.index_usage import Reads
 from zkv.documents.store.copies import costs
 from zkv.documents.store.copies.answers import Answers
 from zkv.documents.store.copies.columns import Definition
@@ -108,6 +109,8 @@ class _Attempt:
             yield from self._pay(_UNLIMITED)
         for found in (yield from self.answer(ask)):
             self._wish(costs.REFRESH)
+            if self._state.reads is not None:
+                self._report(self._state.reads)
             return (yield from use(found))
         result = yield from usual
         if matches.is_finished or not matches.is_begun:
@@ -161,6 +164,13 @@ class _Attempt:
         self._saved += account.usual
         return found
 
+    def _report(self, reads: Reads) -> None:
+        """Count a use of each index that the nodes could have read. Otherwise `$indexStats` would show it as unused."""
+        reads.plan = reads.plan or "COPY"
+        if (collection := self._state.catalogue.known(self._matches.namespace)) is not None:
+            plans = self._matches.plans_for(collection)
+            reads.add_query(collection, [one for plan in plans for one in plan.indexes], is_by_id=plans[0].is_by_id)
+
     def _wish(self, cost: int) -> bool:
         return bool(self._lacking) and self._pool.wish(self._account, self._lacking, cost)
 
@@ -198,6 +208,4 @@ class _Attempt:
         documents = collection.earlier_count + sum([int(row.value) for row in counts.values() if row is not None])
         content_bytes = documents * sum(map(len, contents)) // max(1, len(contents))
         size = 1 + content_bytes + documents * (DOCUMENT_BYTES + _COLUMN_BYTES)
-        self._pool.admit(
-            self._account, collection, size, costs.of_load(documents, content_bytes), self._copies.timeout_s
-        )
+        self._pool.admit(self._account, collection, size, costs.of_load(documents, content_bytes), self._copies)

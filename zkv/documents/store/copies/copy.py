@@ -4,7 +4,7 @@ One call at a time has the *turn*, and only that call changes the copy. It runs 
 calls that arrive during a turn share the next one, whose request is sent after each of them has begun.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Final
 
@@ -30,6 +30,8 @@ HELD_BYTES = 256 * 1024  # of the changes that one call applies
 LARGE_DOCUMENT: Final = "the collection has a document of about 1 MiB or more"
 _PAUSES_MAX: Final = 40  # of a call that waits for the turns of others
 
+type Refresh = Steps[list[Change]]
+
 
 class _Waiter:
     """A call that needs a refresh. It ends with a `table` of which it is a reader, or with None."""
@@ -53,13 +55,19 @@ class Copy:
     have lost changes, and is a failure.
     """
 
-    def __init__(self, collection: Collection, lock: AbstractContextManager[Any], timeout_s: float) -> None:
+    def __init__(
+        self,
+        collection: Collection,
+        lock: AbstractContextManager[Any],
+        timeout_s: float,
+        around: Callable[[Refresh], Refresh] | None,
+    ) -> None:
         self.id = collection.id
         self.table = Table(len(collection.prefixes[0] + DOCUMENT))
         self.size = 0
         self.failure: str | None = None
         self.upkeep = self.investment = self.idle_rounds = 0
-        self._lock = lock
+        self._lock, self._around = lock, around
         self._feed = Follower(keep_s=KEEP_S, kinds=INDEXES + DOCUMENT, timeout_s=timeout_s, held_bytes=HELD_BYTES)
         self._unread = index_row_keys(collection.roots)
         self._scans: dict[bytes, bytes | None] = dict.fromkeys(prefix + DOCUMENT for prefix in collection.prefixes)
@@ -177,7 +185,8 @@ class Copy:
         return budget
 
     def _refresh(self) -> Steps[None]:
-        changes = yield from self._asking(self._feed.refresh())
+        steps = self._feed.refresh()
+        changes = yield from self._asking(steps if self._around is None else self._around(steps))
         self.idle_rounds = 0
         if changes:
             self._apply(changes)

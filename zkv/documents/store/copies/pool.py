@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from zkv.documents.store.caches.eviction import trim
 from zkv.documents.store.copies import costs
 from zkv.documents.store.copies.columns import Definition
-from zkv.documents.store.copies.copy import KEEP_S, Copy
+from zkv.documents.store.copies.copy import KEEP_S, Copy, Refresh
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
 
@@ -96,7 +96,7 @@ class Pool:
         """Whether the size of a collection without a copy should be read now, for `admit`."""
         return self._is_due(account) or (not account.size and account.spent >= _MEASURED_AFTER)
 
-    def admit(self, account: Account, collection: Collection, size: int, load_cost: int, timeout_s: float) -> None:
+    def admit(self, account: Account, collection: Collection, size: int, load_cost: int, copies: "Copies") -> None:
         """Note the estimates for a copy, and begin one if it is due and fits."""
         with self._lock:
             if account.copy is not None:
@@ -105,7 +105,7 @@ class Pool:
             if size > self.bytes_max:
                 self._end(account, TOO_LARGE)
             elif self._is_due(account) and self._make_room(account):
-                account.copy, account.refusal = Copy(collection, self._lock, timeout_s), ""
+                account.copy, account.refusal = Copy(collection, self._lock, copies.timeout_s, copies.around), ""
                 account.balance, account.billed_upkeep, account.billed_investment = load_cost, 0, 0
                 self._holders[account] = None
                 self.size += size
@@ -211,9 +211,10 @@ class Pool:
 class Copies(NamedTuple):
     """The copies of one client. No other client uses them, since it can have other rights or another cluster.
 
-    `timeout_s` is the longest time of a refresh.
+    `timeout_s` is the longest time of a refresh. `around` wraps the steps of each refresh.
     """
 
     pool: Pool
     owner: object
     timeout_s: float
+    around: Callable[[Refresh], Refresh] | None = None

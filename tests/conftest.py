@@ -30,6 +30,7 @@ _RELEASE_TEST_S_MAX = 900  # the usual limit is too close to the time that a lon
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--no-forks", action="store_true", help="start a real interpreter for each process of a cluster")
+    parser.addoption("--copies", action="store_true", help="let copies of collections answer from the first query on")
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -47,6 +48,10 @@ def pytest_configure() -> None:
 def pytest_sessionstart(session: pytest.Session) -> None:
     if sys.platform == "linux" and not session.config.option.no_forks:  # macOS does not support a fork without exec
         session.config.pluginmanager.register(Forks())
+    if session.config.option.copies:
+        from tests.forced_copies import ForcedCopies
+
+        session.config.pluginmanager.register(ForcedCopies())
 
 
 def pytest_collection_finish() -> None:

@@ -168,6 +168,7 @@ class Side:
     def split(self, shards: int) -> None:
         """Divide the tenants among this many shards."""
         split_tenants(self._cluster, self._bench.client(self._cluster), APP, shards)
+        self.turn("script", 0)  # it compiles the source's modules, and fills the nodes' caches
         wait_until_quiet(10)
 
     def turn(self, load: str, seconds: float) -> tuple[list[float], float]:

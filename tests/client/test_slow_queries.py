@@ -6,6 +6,7 @@ import inspect
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
+from threading import RLock
 from typing import Any
 
 import pytest
@@ -13,10 +14,12 @@ import pytest
 import zkv
 from tests.client.memory_databases import async_database, blocking_database
 from tests.documents.store.shop import Shop
-from zkv.client.documents import slow_query_log
+from zkv.client.documents import copies, slow_query_log
+from zkv.documents.store.copies.pool import Pool
 from zkv.documents.store.reading import query_execution
 
 COUNT = 200
+NO_COPY = "; no copy answers it, because copies are turned off (ZKV_COPIES_MIB)"
 Log = pytest.LogCaptureFixture
 
 
@@ -27,7 +30,15 @@ class User:
 
 
 @pytest.fixture
-def shop(monkeypatch: pytest.MonkeyPatch) -> Shop:
+def pool(monkeypatch: pytest.MonkeyPatch) -> Pool:
+    """Copies are turned off, so each query stays on the nodes."""
+    pool = Pool(0, RLock())
+    monkeypatch.setattr(copies, "pool_of_process", lambda: pool)
+    return pool
+
+
+@pytest.fixture
+def shop(monkeypatch: pytest.MonkeyPatch, pool: Pool) -> Shop:
     monkeypatch.setattr(slow_query_log, "_logged", {})
     monkeypatch.setattr(query_execution, "READ_MIN", COUNT)
     shop = Shop()
@@ -78,8 +89,29 @@ def test_asyncio_explains_and_warns(shop: Shop, caplog: Log) -> None:
 def test_shape_is_logged_once_with_its_line_and_without_values(users: zkv.Collection, caplog: Log) -> None:
     for teams in ([7], [8, 9]):
         users.find({"team": {"$in": teams}}).to_list()
-        start = f"{line_above()}: shop.users read 200 documents to return 4"
-        assert caplog.messages == [start + " for {team: {$in: ?}}; an index on [('team', 1)] would help"]
+        start = f"{line_above()}: shop.users read 200 documents to return 4 for {{team: {{$in: ?}}}}"
+        assert caplog.messages == [f"{start}{NO_COPY}; an index on [('team', 1)] would help"]
+
+
+@pytest.mark.parametrize(
+    ("bytes_max", "batch", "reason"),
+    [(2**20, 10, None), (1_000, 10, "does not fit into the memory"), (2**20, 2, "do not fit into one batch")],
+)
+def test_only_a_query_that_gets_no_copy_is_logged(
+    users: zkv.Collection,
+    pool: Pool,
+    caplog: Log,
+    monkeypatch: pytest.MonkeyPatch,
+    bytes_max: int,
+    batch: int,
+    reason: str | None,
+) -> None:
+    pool.bytes_max = bytes_max
+    monkeypatch.setattr("zkv.documents.methods.BATCH_DOCUMENTS", batch)
+    for _ in range(15):
+        users.find({"team": 7}).to_list()
+    assert [reason in message for message in caplog.messages] == [True] * bool(reason)
+    assert bool(pool.answered) == (reason is None)
 
 
 @pytest.mark.parametrize(
@@ -185,9 +217,8 @@ def test_large_group_points_to_reports(users: zkv.Collection, caplog: Log, monke
     for stages in [{"$match": {"age": {"$gt": 0}}}, group], [{"$unwind": "$pets"}, group], [group]:
         users.aggregate(stages).to_list()
     (message,) = caplog.messages
-    assert message.endswith(
-        "{} before a $group; a repeated report is faster with `app.sql`: see docs/guides/reports.md"
-    )
+    assert "{} before a $group; no copy answers it" in message
+    assert message.endswith("; a repeated report is faster with `app.sql`: see docs/guides/reports.md")
 
 
 def test_number_of_shapes_is_bounded(users: zkv.Collection, caplog: Log, monkeypatch: pytest.MonkeyPatch) -> None:

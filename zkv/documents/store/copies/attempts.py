@@ -115,6 +115,8 @@ class _Attempt:
         result = yield from usual
         if matches.is_finished or not matches.is_begun:
             yield from self._pay(costs.of_query(matches.documents_examined, matches.keys_examined))
+        elif not matches.lacks_copy:
+            matches.lacks_copy = "its results do not fit into one batch"
         return result
 
     def answer[X](self, ask: Ask[X]) -> Steps[Sequence[X]]:

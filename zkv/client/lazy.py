@@ -189,4 +189,5 @@ def forget_cluster(client: Client | AsyncClient) -> None:
     """Drop what the client knows about collections and queues: its next connection can lead to another cluster."""
     client._connection += 1
     if client._documents is not None:
+        client._documents().free_copies()
         client._documents.reset()

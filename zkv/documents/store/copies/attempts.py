@@ -124,6 +124,8 @@ class _Attempt:
         matches, account, copy = self._matches, self._account, self._account.copy
         matches.lacks_copy = account.refusal
         if copy is None or not copy.is_loaded:
+            if (known := self._state.catalogue.known(matches.namespace)) is not None:
+                matches.lacks_copy = _refusal_in(known, matches.query) or account.refusal
             return ()
         collection = yield from self._state.catalogue.find(matches.namespace)
         if collection is None or collection.id != copy.id:
@@ -202,7 +204,8 @@ class _Attempt:
         """Estimate the copy from the counts and a few documents, and offer it to the pool."""
         start = collection.prefixes[0] + DOCUMENT
         sample = requests.scan_page(start, after_prefix(start), limit=_SAMPLE_ROWS)
-        counts, page = yield from all_answers([requests.read_rows([one + COUNT for one in collection.roots]), sample])
+        counting = requests.read_rows([one + COUNT for one in collection.roots])
+        counts, page = yield from all_answers([counting, sample], self._copies.timeout_s)
         contents = [content for _, _, content in page.rows]
         if has_header(contents):
             self._pool.end(self._account, LARGE_DOCUMENT)

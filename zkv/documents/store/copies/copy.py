@@ -11,7 +11,7 @@ from typing import Any, Final
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.client.changefeeds.follower import Follower
 from zkv.core.client.scan import ScanPage
-from zkv.core.client.steps import Together
+from zkv.core.client.steps import TimeLimited, Together
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.meter import CURRENT
 from zkv.documents.store.copies import costs
@@ -67,7 +67,7 @@ class Copy:
         self.size = 0
         self.failure: str | None = None
         self.upkeep = self.investment = self.idle_rounds = 0
-        self._lock, self._around = lock, around
+        self._lock, self._timeout_s, self._around = lock, timeout_s, around
         self._feed = Follower(keep_s=KEEP_S, kinds=INDEXES + DOCUMENT, timeout_s=timeout_s, held_bytes=HELD_BYTES)
         self._unread = index_row_keys(collection.roots)
         self._scans: dict[bytes, bytes | None] = dict.fromkeys(prefix + DOCUMENT for prefix in collection.prefixes)
@@ -138,17 +138,20 @@ class Copy:
         except Declined as reason:
             self.failure = str(reason)
         finally:
-            with self._lock:
-                self.failure = self.failure or (None if self._is_whole else "")
-                for waiter in served:
-                    if is_fresh and self.failure is None and not waiter.has_ended:
-                        waiter.table = self.table
-                        self.table.readers += 1
-                    waiter.has_ended = True
-                self._has_turn, woken = False, [*served, *self._waiting[:1]]
-            for waiter in woken:
-                if waiter.meter is not CURRENT.get():
-                    waiter.meter.wake()
+            self._end_turn(served, is_fresh=is_fresh)
+
+    def _end_turn(self, served: Sequence[_Waiter], *, is_fresh: bool) -> None:
+        with self._lock:
+            self.failure = self.failure or (None if self._is_whole else "")
+            for waiter in served:
+                if is_fresh and self.failure is None and not waiter.has_ended:
+                    waiter.table = self.table
+                    self.table.readers += 1
+                waiter.has_ended = True
+            self._has_turn, woken = False, [*served, *self._waiting[:1]]
+        for waiter in woken:
+            if waiter.meter is not CURRENT.get():
+                waiter.meter.wake()
 
     def _leave(self, own: _Waiter) -> None:
         with self._lock:
@@ -216,7 +219,7 @@ class Copy:
             requests.scan_page(start, after_prefix(start), limit=count, position=at) for start, at in scans.items()
         ]
         answers = yield from self._asking(
-            all_answers([*asked, *([requests.read_rows(self._unread)] if self._unread else [])])
+            all_answers([*asked, *([requests.read_rows(self._unread)] if self._unread else [])], self._timeout_s)
         )
         index_rows = answers.pop() if self._unread else {}
         if None in index_rows.values():
@@ -254,9 +257,9 @@ class Copy:
             raise
 
 
-def all_answers(asked: Sequence[Any]) -> Steps[list[Any]]:
+def all_answers(asked: Sequence[Any], timeout_s: float) -> Steps[list[Any]]:
     """Send requests together, and return their results. Raises the first error."""
-    answers: list[Any] = yield Together(asked)
+    answers: list[Any] = yield TimeLimited(Together(asked), timeout_s)
     for answer in answers:
         if isinstance(answer, ZkvError):
             raise answer

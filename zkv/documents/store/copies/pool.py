@@ -94,7 +94,7 @@ class Pool:
 
     def needs_measure(self, account: Account) -> bool:
         """Whether the size of a collection without a copy should be read now, for `admit`."""
-        return self._is_due(account) or (not account.size and account.spent >= _MEASURED_AFTER)
+        return self._is_due(account) or (not (account.size or account.refusal) and account.spent >= _MEASURED_AFTER)
 
     def admit(self, account: Account, collection: Collection, size: int, load_cost: int, copies: "Copies") -> None:
         """Note the estimates for a copy, and begin one if it is due and fits."""
@@ -211,7 +211,7 @@ class Pool:
 class Copies(NamedTuple):
     """The copies of one client. No other client uses them, since it can have other rights or another cluster.
 
-    `timeout_s` is the longest time of a refresh. `around` wraps the steps of each refresh.
+    `timeout_s` is the longest time of a round trip for a copy. `around` wraps the steps of each refresh.
     """
 
     pool: Pool

@@ -208,4 +208,5 @@ def test_run_on_thin_links_passes(tmp_path: Path) -> None:
 @pytest.mark.release
 def test_load_of_tenants_passes_while_leaders_are_killed(tmp_path: Path) -> None:
     verdict = chaos("--for", "10s", "--tenants", "--faults", "kill-leader", "--keep", str(tmp_path / "kept"))
-    assert msgspec.convert(verdict["checks"], dict[str, str])["tenants"] == "passed"
+    checks = msgspec.convert(verdict["checks"], dict[str, str])
+    assert checks["tenants"] == checks["copies"] == "passed"

@@ -51,6 +51,7 @@ from zkv.documents.methods import (
 from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
 from zkv.documents.slow_queries import SlowQuery
 from zkv.documents.store.catalogue.catalogue import ON_OPEN
+from zkv.documents.store.copies.pool import Copies
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.awaited_ttls import DeclaredTtls
 from zkv.documents.store.joined_documents import join
@@ -82,9 +83,9 @@ def new_store() -> DocumentStore:
     return DocumentStore(environment, runs_together=True)
 
 
-def application_store(timeout_s: float = 5.0) -> DocumentStore:
+def application_store(timeout_s: float = 5.0, copies: Copies | None = None) -> DocumentStore:
     """Create the store of a client with this timeout. It has copies, logs slow queries, and uses the cluster's time."""
-    time, copies = ClusterTime(surroundings()), new_copies(timeout_s)
+    time, copies = ClusterTime(surroundings()), copies or new_copies(timeout_s)
     store = DocumentStore(partial(environment, log_slow_query), runs_together=True, time=time, copies=copies)
     store.share_with_apps()
     return store

@@ -1,6 +1,6 @@
-"""The process that runs the load of tenants on a real cluster, until its stdin closes.
+"""The process that runs the loads of tenants and of copies on a real cluster, until its stdin closes.
 
-The check of a history needs few calls of unknown effect. So the load has rounds, each with a new app and its own check.
+The check of a history needs few calls of unknown effect. So the loads have rounds, each with new apps and checks.
 """
 
 import asyncio
@@ -16,7 +16,8 @@ import msgspec
 import zkv
 from zkv.lab.chaos.gateway_load import GatewayResult, closed_stdin
 from zkv.lab.loads import kinds
-from zkv.lab.loads.load import PATIENT_S, Scale
+from zkv.lab.loads.copies.load import CopiedReads
+from zkv.lab.loads.load import PATIENT_S, Load, Scale
 from zkv.lab.loads.tenants.load import Tenants
 
 _OPERATIONS = 60  # the native load sends so many operations for each step of a caller here
@@ -35,18 +36,18 @@ class TenantLoadSettings(msgspec.Struct, frozen=True):
 
 
 async def _main(settings: TenantLoadSettings) -> None:
-    stopping, counts, failures = closed_stdin(), Counter[str](), list[str]()
+    stopping, counts, failures = closed_stdin(), dict[str, dict[str, int]](), dict[str, list[str]]()
     for number in count():
-        load = await _run_round(settings, number, stopping)
-        counts += load.counts
-        failures += load.failures
-        if failures or stopping.is_set():
+        for load in await _run_round(settings, number, stopping):
+            counts[load.name] = load.counts + Counter(counts.get(load.name))
+            failures[load.name] = load.failures
+        if any(failures.values()) or stopping.is_set():
             break
-    result = GatewayResult({Tenants.name: counts}, {Tenants.name: failures})
+    result = GatewayResult(counts, failures)
     Path(settings.result).write_bytes(msgspec.json.encode(result))
 
 
-async def _run_round(settings: TenantLoadSettings, number: int, stopping: asyncio.Event) -> Tenants:
+async def _run_round(settings: TenantLoadSettings, number: int, stopping: asyncio.Event) -> list[Load]:
     from zkv.lab.chaos.gateway_drivers import RealDriver  # it needs redis-py, which is an extra
 
     rng, scale = Random(f"{settings.seed} {number}"), Scale(_OPERATIONS / settings.rate_per_s, 0, 0)
@@ -54,15 +55,19 @@ async def _run_round(settings: TenantLoadSettings, number: int, stopping: asynci
         zkv.AsyncClient(*settings.addresses, timeout_s=PATIENT_S) as first,
         zkv.AsyncClient(*settings.addresses, timeout_s=PATIENT_S) as second,
     ):
-        load = Tenants(RealDriver(first, [], rng), rng, scale, [first, second], f"billing{number}", _SLOWNESS)
-        await kinds.prepare([load])
-        running = asyncio.create_task(load.run(ending := asyncio.Event()))
+        driver = RealDriver(first, [], rng)
+        loads: list[Load] = [
+            Tenants(driver, rng, scale, [first, second], f"billing{number}", _SLOWNESS),
+            CopiedReads(driver, rng, scale, f"copies{number}", _SLOWNESS),
+        ]
+        await kinds.prepare(loads)
+        running = asyncio.create_task(kinds.run(loads, ending := asyncio.Event()))
         with suppress(TimeoutError):
             await asyncio.wait_for(stopping.wait(), _ROUND_S)
         ending.set()
         await running
-        await load.finish()
-    return load
+        await kinds.finish(loads)
+    return loads
 
 
 if __name__ == "__main__":

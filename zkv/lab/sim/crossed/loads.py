@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.apps import AppLoad, app_limits
+from zkv.lab.sim.crossed.copies import COPIES, CopyLoad, copy_limits
 from zkv.lab.sim.crossed.counted_entries import COUNTED_ENTRIES, CountedEntryLoad, tally_limits
 from zkv.lab.sim.crossed.document_transactions import DOCUMENT_TRANSACTIONS, DocumentTransactionLoad, transaction_limits
 from zkv.lab.sim.crossed.expired_documents import EXPIRED_DOCUMENTS, ExpiredDocumentLoad
@@ -51,6 +52,7 @@ _ON_REQUEST: Final = {  # a run has one of these only if its plan includes that 
     DOCUMENT_TRANSACTIONS: LoadKind((DOCUMENT_TRANSACTIONS,), 1, 1, transaction_limits, DocumentTransactionLoad),
     EXPIRED_DOCUMENTS: LoadKind((EXPIRED_DOCUMENTS,), 1, 1, transaction_limits, ExpiredDocumentLoad),
     COUNTED_ENTRIES: LoadKind((COUNTED_ENTRIES,), 1, 1, tally_limits, CountedEntryLoad),
+    COPIES: LoadKind((COPIES,), 1, 1, copy_limits, CopyLoad),
     TENANTS: LoadKind((TENANTS,), 1, 1, tenant_limits, TenantLoad),
 }
 

@@ -2,16 +2,21 @@
 
 import asyncio
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 from typing import Any, cast
 
 from zkv.client.aio import AsyncClient
+from zkv.client.documents.blocking import application_store
 from zkv.client.io.async_io import AsyncIo, Done, set_outcome
 from zkv.client.io.held_calls import HeldCalls
 from zkv.client.io.read_cache import ClientCache
+from zkv.client.per_loop import PerLoop
 from zkv.core.client.loop_shortcuts import CALLS_MAX
 from zkv.core.client.request import KeyRequest, Request
 from zkv.core.client.shortcut import CALL_TYPES
+from zkv.documents.store.copies.pool import Copies, Pool
+from zkv.documents.store.document_store import DocumentStore
 from zkv.errors import ZkvError
 from zkv.lab.sim.environment.world import SECOND, describe_error
 from zkv.lab.sim.gateways.event_loop import SimulatedLoop
@@ -119,4 +124,9 @@ class _Client(AsyncClient):
         self._timeout_ms = timeout_ms
         self._cache = io.cache
         self._io = cast(AsyncIo, io)
-        self._documents = None
+        self._documents = PerLoop(_application_store)
+
+
+def _application_store() -> DocumentStore:
+    """The pool of the real process has a thread and outlasts a run, so a seed that used it would not repeat."""
+    return application_store(copies=Copies(Pool(0, nullcontext()), None, 0))

@@ -125,6 +125,7 @@ nav:
       - internals/cold-reads.md
       - internals/rebalancing.md
       - internals/derived-data.md
+      - internals/copies.md
       - internals/decisions.md
       - internals/invariants.md
       - Rules:
@@ -144,6 +145,7 @@ nav:
           - internals/rules/backups.md
           - internals/rules/tenants.md
           - internals/rules/reports.md
+          - internals/rules/copies.md
       - internals/time-outs.md
       - internals/protocol.md
       - internals/testing.md

@@ -186,6 +186,8 @@ class Translation:
 
     def _readings(self, value: Any, shape: Shape, place: str, operator: str = "$eq") -> list[Any]:
         """List the stored values that stand for a value which is compared with a field, or with its items."""
+        if type(value) is str and operator not in _RANGES and shape.has_text(value):
+            return [value]
         is_typed = type(value) is shape.only and not isinstance(value, (*ARRAYS, dict))
         found = [value] if is_typed else readings(value, shape, place, is_bound=operator in _RANGES)
         if shape.items.options and len(shape.options) == 1 and not isinstance(value, ARRAYS):

@@ -157,6 +157,18 @@ class Shape:
         """Whether exactly this class is an alternative."""
         return kind in self._kinds
 
+    def has_text(self, text: str) -> bool:
+        """Whether its only type, or that of its items, is `str` or a choice of texts that has this one."""
+        return self._texts is None or text in self._texts
+
+    @cached_property
+    def _texts(self) -> frozenset[str] | None:
+        shape = self.items if self.only is list else self
+        if len(self.options) != 1 or len(shape.options) != 1:
+            return frozenset()
+        values = [one.value if isinstance(one, Enum) else one for one in shape.choices]
+        return None if shape.only is str else frozenset(one for one in values if type(one) is str)
+
     def is_naive(self, by_default: bool) -> bool:
         """Whether its datetimes lack a zone. A type such as `NaiveDatetime` decides that, and else the collection."""
         return by_default if self._has_zone is None else not self._has_zone

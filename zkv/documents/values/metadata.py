@@ -36,7 +36,7 @@ class Metadata:
 
         Pipelines on other collections are not searched.
         """
-        if isinstance(spec, str):
+        if isinstance(spec, str | int):
             return False
         if isinstance(spec, list):
             return any(map(self.is_used, each(spec)))

@@ -34,7 +34,7 @@ from zkv.documents.text.scores import orders_ties_by_id, sorts_by_score, uses_sc
 from zkv.documents.values.keys import decoded_double, encode_key
 
 UNUSUAL_MAX = 64  # documents; with more, an index on the nodes can be faster than their conversion
-SORTED_MAX = 256  # matches that are sorted without a column
+SORTED_MAX = 256  # matches; with more and without a column, a sorted index on the nodes is faster
 WORTH_A_COLUMN = 32  # so many matches
 _TESTED_AT_ONCE: Final = 32  # of the doubtful documents in an order
 SPARSE = 16  # to sort one match costs as much as to pass so many entries of a column
@@ -43,7 +43,7 @@ SPARSE = 16  # to sort one match costs as much as to pass so many entries of a c
 class Answers:
     """The matches of a query in one table. The constructor and the methods raise Declined and DocumentError.
 
-    `wish` gets a column that would make the query faster.
+    `wish` gets a column that would make the query faster, and what the query costs without it.
     """
 
     def __init__(
@@ -52,13 +52,14 @@ class Answers:
         question: Question,
         table: Table,
         collection: Collection,
-        wish: Callable[[Definition], None],
+        wish: Callable[[Definition, int], None],
     ) -> None:
         self._matches, self._question, self._query = matches, question, question.query
         self._table, self._collection, self._wish = table, collection, wish
         self._columns = {name: column for name in question.columns if (column := table.column(name)) is not None}
         if len(self._columns) < len(question.columns):
             raise Declined("")
+        self._is_by_score = question.text is not None and uses_score(question.query.sort)
         self._unusual = set[int]().union(*map(Column.unusual, self._columns.values()))
         if len(self._unusual) > UNUSUAL_MAX:
             raise Declined("many documents have its fields in an older form, which `zkv migrate` would rewrite")
@@ -81,7 +82,7 @@ class Answers:
         if not query.sort:
             slots = [*self._usual_matches(), *self._unusual_matches]
             slots = slots if len(slots) > most else sorted(slots, key=self._table.row_keys.__getitem__)
-        elif TIES in query.sort or uses_score(query.sort):
+        elif TIES in query.sort or self._is_by_score:
             slots, _ = self._first(wanted, query.sort.get(TIES, 1))
         else:
             slots, has_ties = self._first(wanted + 1, 1)
@@ -155,17 +156,16 @@ class Answers:
     def _first(self, wanted: int, ties: int) -> tuple[list[int], bool]:
         """Return the first matches after the query's position, and whether two of them are equal in its sort."""
         query = self._query
-        if uses_score(query.sort):
+        if self._is_by_score:
             is_ranked = sorts_by_score(query.sort) and orders_ties_by_id(query.sort, is_by_bytes=False)
-            return (self._best(wanted), False) if is_ranked else self._sorted(self._few_matches(), wanted, ties)
+            return (self._best(wanted), False) if is_ranked else self._sorted(self._to_sort(), wanted, ties)
         definition = keys.of_order(query.given_sort, ties, query.collation)
         column = self._table.column(definition.name)
         if column is None:
-            return self._sorted(self._few_matches(definition), wanted, ties)
+            return self._sorted(self._to_sort(definition), wanted, ties)
         found = list(islice(self._in_column(column, self._position(ties), wanted), wanted))
         if others := [*self._unusual_matches, *self._usual_matches(set(column.unusual()))]:
-            if len(others) > SORTED_MAX:
-                raise Declined("many of its matches have very long values in the fields of its sort")
+            self._require_few(len(others), "many of its matches have very long values in the fields of its sort")
             return self._sorted([*found, *others], wanted, ties)
         row_keys, id_at = self._table.row_keys, self._table.id_at
         values = [each_key(column.of_slot[slot])[0][: id_at - len(row_keys[slot])] for slot in each(found)]
@@ -201,20 +201,22 @@ class Answers:
             slots[bisect_right(slots, column.keys[start - 1], key=key_of) if start else 0 :], selected
         )
 
-    def _few_matches(self, lacking: Definition | None = None) -> list[int]:
-        """Return all matches, unless they are too many to sort without the `lacking` column."""
-        sure, possible = selected = self._select(self._table.live)
-        if lacking is not None and len(possible) > WORTH_A_COLUMN:
-            self._wish(lacking)
-        found = [] if len(sure) > SORTED_MAX else list(islice(self._matching(possible, selected), SORTED_MAX + 1))
-        if max(len(sure), len(found)) > SORTED_MAX:
-            raise Declined("" if lacking is not None else "its sort has the score of a search and other fields")
-        return found + self._unusual_matches
+    def _to_sort(self, lacking: Definition | None = None) -> list[int]:
+        """Return all matches, for a sort without the `lacking` column."""
+        selected = self._select(self._table.live)
+        if lacking is not None and len(selected.possible) > WORTH_A_COLUMN:
+            self._wish(lacking, lacking.cost * len(selected.possible))
+        self._require_few(len(selected.possible), "")
+        return [*self._matching(selected.possible, selected), *self._unusual_matches]
+
+    def _require_few(self, count: int, reason: str) -> None:
+        """Leave a sort of many documents to the nodes, if they have an index in its order."""
+        if count > SORTED_MAX and any(plan.is_sorted for plan in self._matches.plans_for(self._collection)):
+            raise Declined(reason)
 
     def _sorted(self, slots: Sequence[int], wanted: int, ties: int) -> tuple[list[int], bool]:
         """Do what `_first` does for these matches, by the query's own sort key."""
         query, page = self._query, self._table.page(slots)
-        page.documents = list(decoded_page(page, None))
         found = list(zip(with_ties(self._matches.sort_keys(page), page, ties), slots, strict=True))
         if query.after is not None:
             last = query.key_at(query.after)

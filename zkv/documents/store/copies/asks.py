@@ -12,7 +12,8 @@ from zkv.documents.store.copies.answers import Answers
 from zkv.documents.store.copies.attempts import Ask, by_copy
 from zkv.documents.store.copies.question import Declined, Question
 from zkv.documents.store.layout import limits
-from zkv.documents.store.layout.bson_codec import Document
+from zkv.documents.store.layout.bson_codec import Document, decode_joined
+from zkv.documents.store.layout.exact_bson import TOGETHER_BYTES
 from zkv.documents.store.layout.pages import Page
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
@@ -31,13 +32,15 @@ def at_one_moment[T](matches: Matches, ask: Ask[Page], consume: Callable[[], Ste
     return by_copy(matches, ask, use, matches.at_one_moment(consume))
 
 
-def results(most: int, bytes_max: int) -> Ask[Page]:
-    """Ask for all results, if they fit into a batch with these limits."""
+def results(most: int, bytes_max: int, *, decodes: bool = False) -> Ask[Page]:
+    """Ask for all results, if they fit into a batch with these limits. `decodes`: the caller will decode them."""
 
     def answer(answers: Answers) -> Page:
         page = answers.page(most)
-        if sum(map(len, page.contents)) > bytes_max:
+        if (size := sum(map(len, page.contents))) > bytes_max:
             raise Declined("its results do not fit into one batch")
+        if decodes and size <= TOGETHER_BYTES:  # that is quicker than one at a time
+            page.documents = decode_joined(b"".join(page.contents))
         return page
 
     return lambda _: answer

@@ -99,7 +99,7 @@ class _Attempt:
         self._matches, self._state, self._copies, self._pool = matches, matches.state, copies, copies.pool
         self._account = copies.pool.account(copies.owner, matches.namespace)
         self._lacking: list[Definition] = []
-        self._saved = 0
+        self._saved = self._detour = 0  # what the copy has saved, and what a lacking column has cost
 
     def run[X, T](self, ask: Ask[X], use: Callable[[X], Steps[T]], usual: Steps[T]) -> Steps[T]:
         """See `by_copy`. A query whose results need further batches earns no copy, since none would answer it."""
@@ -108,7 +108,7 @@ class _Attempt:
             yield from self._state.catalogue.find(matches.namespace)
             yield from self._pay(_UNLIMITED)
         for found in (yield from self.answer(ask)):
-            self._wish(costs.REFRESH)
+            self._wish(self._detour)
             if self._state.reads is not None:
                 self._report(self._state.reads)
             return (yield from use(found))
@@ -160,7 +160,7 @@ class _Attempt:
         try:
             if tuple(map(table.versions.get, index_row_keys(collection.roots))) != collection.versions:
                 raise Declined("")  # the nodes' answer renews the cached collection
-            found = answer(Answers(matches, question, table, collection, self._lacking.append))
+            found = answer(Answers(matches, question, table, collection, self._lacks))
         finally:
             copy.release(table)
         if state.catalogue.tenancy.tenant is not None:
@@ -174,6 +174,9 @@ class _Attempt:
         if (collection := self._state.catalogue.known(self._matches.namespace)) is not None:
             plans = self._matches.plans_for(collection)
             reads.add_query(collection, [one for plan in plans for one in plan.indexes], is_by_id=plans[0].is_by_id)
+
+    def _lacks(self, column: Definition, cost: int) -> None:
+        self._lacking, self._detour = [column], cost
 
     def _wish(self, cost: int) -> bool:
         return bool(self._lacking) and self._pool.wish(self._account, self._lacking, cost)
@@ -191,7 +194,7 @@ class _Attempt:
             yield from self._advance(cost)
 
     def _advance(self, cost: int) -> Steps[None]:
-        """Advance the copy. Columns that no earlier query has lacked are built only if this cost completes them."""
+        """Advance the copy. Columns that the pool does not want yet are built only if this cost completes them."""
         copy = self._account.copy
         if copy is not None:
             is_wanted = self._wish(cost) or copy.table.cost_to_build(self._lacking) <= cost

@@ -4,9 +4,10 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterator, Sequence
-from itertools import repeat
-from typing import Final, NamedTuple
+from itertools import filterfalse, repeat
+from typing import Final, NamedTuple, cast
 
+from zkv.documents.query.used_paths import Paths
 from zkv.documents.store.layout.pages import Page
 
 Keys = bytes | tuple[bytes, ...]  # of one document; a single key needs no tuple
@@ -18,13 +19,15 @@ _POINTER_BYTES: Final = 9  # in a list that can grow
 
 
 class Definition(NamedTuple):
-    """What a column has. `derive` gives the keys of each document, at about `cost` for each.
+    """What a column has. `derive` gives the keys of each document of a page, at about `cost` for each.
 
-    It must depend on nothing but the documents and the `name`, so it runs no code of a program.
+    The page has its documents decoded, at least at the `paths`, where None stands for all. The function must depend on
+    nothing but them and the `name`, so it runs no code of a program.
     """
 
     name: Hashable
     derive: Callable[[Page], Sequence[Keys]]
+    paths: Paths
     cost: int
 
 
@@ -69,22 +72,26 @@ class Column:
         """Add the keys of the next slots. The entries are merged in one pass."""
         groups: defaultdict[bytes, list[int]] = defaultdict(list)
         for slot, own in enumerate(found, len(self.of_slot)):
-            for key in each_key(own):
-                groups[key].append(slot)
+            if isinstance(own, bytes):
+                groups[own].append(slot)
+            else:
+                for key in own:
+                    groups[key].append(slot)
         old, keys, slots, done = self.keys, list[bytes](), array("I"), 0
-        shared: dict[bytes, bytes] = {}
+        shared: dict[Keys, Keys] = {}
         for key in sorted(groups):
-            end = bisect_right(old, key, done)
-            if end > done:
+            if done < len(old) and (end := bisect_right(old, key, done)) > done:
                 keys += old[done:end]
                 slots += self.slots[done:end]
-            shared[key], done = self._shared(key, end - 1), end
-            keys += repeat(shared[key], len(groups[key]))
-            slots.extend(groups[key])
+                done = end
+            group, shared[key] = groups[key], (own_key := self._shared(key, done - 1))
+            keys += [own_key] * len(group)
+            slots.extend(group)
+        several = list(filter(None, filterfalse(shared.__contains__, found)))
+        shared |= {own: tuple([cast(bytes, shared[key]) for key in each_key(own)]) for own in ((), *several)}
+        self.size += _ENTRY_BYTES * (len(keys) - done) + _POINTER_BYTES * len(found) + sum(map(_tuple_bytes, several))
         self.keys, self.slots = keys + old[done:], slots + self.slots[done:]
-        self.size += sum(map(_size_of, found)) + _POINTER_BYTES * len(found)
-        share = shared.__getitem__
-        self.of_slot += [share(own) if isinstance(own, bytes) else tuple(map(share, own)) for own in found]
+        self.of_slot += list(map(shared.__getitem__, found))
 
     def replace(self, slot: int, found: Keys) -> None:
         """Give other keys to a slot of the column, or the first ones to the slot after the last."""
@@ -97,7 +104,7 @@ class Column:
                 self._remove(key, slot)
             shared = tuple([self._insert(key, slot) for key in each_key(found)])
             self.of_slot[slot] = shared[0] if isinstance(found, bytes) else shared
-            self.size += _size_of(found) - _size_of(old)
+            self.size += _ENTRY_BYTES * (len(shared) - len(each_key(old))) + _tuple_bytes(found) - _tuple_bytes(old)
 
     def _insert(self, key: bytes, slot: int) -> bytes:
         start, end = bisect_left(self.keys, key), bisect_right(self.keys, key)
@@ -127,7 +134,5 @@ def each_key(keys: Keys) -> tuple[bytes, ...]:
     return (keys,) if isinstance(keys, bytes) else keys
 
 
-def _size_of(keys: Keys) -> int:
-    if isinstance(keys, bytes):
-        return _ENTRY_BYTES
-    return _OBJECT_BYTES + (_ENTRY_BYTES + _POINTER_BYTES) * len(keys) if keys else 0
+def _tuple_bytes(keys: Keys) -> int:
+    return _OBJECT_BYTES + _POINTER_BYTES * len(keys) if keys and isinstance(keys, tuple) else 0

@@ -5,13 +5,13 @@ The unit is counted and not measured, so a process decides alike on each machine
 
 from typing import Final
 
-QUERY: Final = 2_500  # that the nodes answer, without its documents and index entries
+QUERY: Final = 3_000  # that the nodes answer, without its documents and index entries
 READ_DOCUMENT: Final = 30  # that such a query examines
 READ_ENTRY: Final = 3
 REFRESH: Final = 800  # a query that a copy answers
 FAILED_REFRESH: Final = 20_000
 CHANGE: Final = 100  # for the shard that keeps it and the copy that gets it, without the columns
-BEGIN: Final = 2_500  # the requests before a load
+BEGIN: Final = 1_500  # the requests before a load
 LOADED_DOCUMENT: Final = 5
 BYTES: Final = 100  # so many bytes of documents cost 1 to load, and 1 to decode
 KEY: Final = 5  # of one document in an ordinary column
@@ -25,5 +25,5 @@ def of_query(documents: int, entries: int) -> int:
 
 
 def of_load(documents: int, size: int) -> int:
-    """Return the cost of loading documents with `size` bytes in all, and of their first column."""
-    return BEGIN + (LOADED_DOCUMENT + KEY) * documents + 2 * size // BYTES
+    """Return the cost of loading documents with `size` bytes in all."""
+    return BEGIN + LOADED_DOCUMENT * documents + size // BYTES

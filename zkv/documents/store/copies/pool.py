@@ -24,7 +24,8 @@ _COSTLY: Final = "a copy costs more than it saves, as when the collection change
 _MEASURED_AFTER: Final = 100_000  # of costs, so that the slow query log can soon say that a collection is too large
 _PATIENCE_MAX: Final = 256
 _SURPLUS_MAX: Final = 2_000_000
-_WISH_FACTOR: Final = 8  # a query that lacks a column lets the copy's other queries spend so many times its cost
+_FREE_WISHES: Final = 32
+_WISH_FACTOR: Final = 16  # a query that lacks a column lets the copy's other queries spend so many times its cost
 _WISHES_MAX: Final = 48
 
 
@@ -35,7 +36,8 @@ class Account:
     - `usual`: the recent cost of a query without the copy.
     - `load_cost`, `size`: estimates of the copy, of which `size` is 0 until the collection is measured.
     - `balance`: what the copy may still cost beyond its savings.
-    - `wishes`: the columns that queries have lacked. `credit` is what may be spent on those that several have lacked.
+    - `wishes`: the columns that queries have lacked, and whether each is worth building. `credit` is for these.
+    - `is_funded`: the savings of other copies have paid for this one.
     - `refusal`: why the collection has no copy, if that is likely to last.
     """
 
@@ -47,6 +49,8 @@ class Account:
         self.usual, self.load_cost, self.patience = costs.QUERY, costs.BEGIN, 1
         self.wishes: dict[Hashable, tuple[Definition, bool]] = {}
         self.refusal = ""
+        self.is_funded = False
+        self.wishes_seen = 0
 
 
 class Pool:
@@ -70,7 +74,7 @@ class Pool:
         self._lock, self._on_copy = lock, on_copy
         self._accounts: dict[tuple[object, Namespace], Account] = {}  # the least recently used first
         self._holders: dict[Account, None] = {}  # those with a copy, in the same order
-        self._surplus = 0  # what the copies have saved beyond their costs
+        self._surplus = 0  # what the copies have saved, less what they have funded
         self._turn = 0  # counts the queries
 
     def account(self, owner: object, namespace: Namespace) -> Account:
@@ -107,20 +111,27 @@ class Pool:
             elif self._is_due(account) and self._make_room(account):
                 account.copy, account.refusal = Copy(collection, self._lock, copies.timeout_s, copies.around), ""
                 account.balance, account.billed_upkeep, account.billed_investment = load_cost, 0, 0
+                account.is_funded = account.queries <= QUERIES_MIN
                 self._holders[account] = None
                 self.size += size
         if account.copy is not None:
             self._on_copy()
 
     def wish(self, account: Account, columns: Sequence[Definition], cost: int) -> bool:
-        """Note the columns that a query of this cost has lacked. Return whether earlier ones have lacked them too."""
+        """Note the columns that a query of this cost has lacked. Return whether they are worth building.
+
+        The first few are. Later ones must be lacked twice, because a program can name another path in each query.
+        """
         with self._lock:
-            wishes, is_repeated = account.wishes, all(one.name in account.wishes for one in columns)
+            wishes = account.wishes
             for one in columns:
-                wishes[one.name] = one, wishes.pop(one.name, None) is not None or self.is_eager
+                account.wishes_seen += one.name not in wishes
+                is_free = account.wishes_seen <= _FREE_WISHES or self.is_eager
+                wishes[one.name] = one, wishes.pop(one.name, None) is not None or is_free
+            are_wanted = all(wishes[one.name][1] for one in columns)
             trim(wishes, _WISHES_MAX)
             account.credit += _WISH_FACTOR * cost
-            return is_repeated
+            return are_wanted
 
     def wished(self, account: Account, copy: Copy) -> list[Definition]:
         """Return the next column that a query of the copy should help to build, if there is one."""
@@ -128,7 +139,7 @@ class Pool:
             return []
         with self._lock:
             account.wishes = {name: one for name, one in account.wishes.items() if copy.table.column(name) is None}
-            found = [one for one, is_repeated in account.wishes.values() if is_repeated]
+            found = [one for one, is_wanted in account.wishes.values() if is_wanted]
             account.credit = account.credit if account.wishes else 0
             return found if self.is_eager else found[:1] if account.credit > 0 else []
 
@@ -142,7 +153,7 @@ class Pool:
             account.billed_upkeep, account.billed_investment = copy.upkeep, copy.investment
             account.balance = min(account.balance + saved - upkeep, 2 * (account.load_cost + costs.FAILED_REFRESH))
             account.credit = max(0, account.credit - investment)
-            self._surplus = min(self._surplus + saved - upkeep - investment, _SURPLUS_MAX)
+            self._surplus = min(self._surplus + saved - upkeep - investment * account.is_funded, _SURPLUS_MAX)
             if copy.failure is not None:
                 self._end(account, copy.failure)
             elif account.balance < 0 and not self.is_eager:
@@ -205,7 +216,7 @@ class Pool:
             self.size -= account.size
         account.patience = 1 if has_paid else min(4 * account.patience, _PATIENCE_MAX)
         account.copy, account.refusal, account.wishes = None, refusal, {}
-        account.spent = account.queries = account.credit = 0
+        account.spent = account.queries = account.credit = account.wishes_seen = 0
 
 
 class Copies(NamedTuple):

@@ -14,6 +14,7 @@ from zkv.documents.query.conditions import conditions_in_all, is_operators, rege
 from zkv.documents.query.filter import PLAIN_TYPES
 from zkv.documents.query.index_ranges import NEGATIONS, names_place, negated, satisfying
 from zkv.documents.query.patterns import pattern_matches
+from zkv.documents.query.sort import TIES
 from zkv.documents.query.used_paths import Paths
 from zkv.documents.store.catalogue.expiry import Expiry
 from zkv.documents.store.catalogue.forms import Form
@@ -27,7 +28,6 @@ from zkv.documents.store.planning.index_ranges import joined
 from zkv.documents.store.reading.query import Query
 from zkv.documents.store.sources.sources import KeyRange
 from zkv.documents.text.clauses import Clause
-from zkv.documents.text.scores import uses_score
 from zkv.documents.text.search import TextSearch
 from zkv.documents.values import encode_key, is_exact
 
@@ -58,8 +58,7 @@ class Question:
         if expiry is not None:
             parts += [Not(self._filter(expiry.filter_of(index), index.collation)) for index in expiry.indexes]
         self.selection = _all_of(parts)
-        sort = query.given_sort
-        self.compare(path for path in sort if not uses_score({path: sort[path]}))
+        self.compare([path for path, way in query.sort.items() if path != TIES and not isinstance(way, Mapping)])
 
     def need(self, definition: Definition) -> Hashable:
         """Add a column, and return its name. Raises Declined."""

@@ -153,7 +153,8 @@ def _in_ranges(column: Column, bounds: Sequence[bytes], within: set[int]) -> set
     """Return the slots `within` that have a key in the ranges. The number of bounds up to such a key is odd."""
     places = column.places(bounds)
     if sum([one.stop - one.start for one in places]) <= ENTRIES_PER_TEST * len(within):
-        return within.intersection(chain.from_iterable(map(column.slots.__getitem__, places)))
+        parts = list(map(column.slots.__getitem__, places))
+        return within.intersection(parts[0] if len(parts) == 1 else chain.from_iterable(parts))
     slots = list(within)
     found = list(map(column.of_slot.__getitem__, slots))
     inside = {

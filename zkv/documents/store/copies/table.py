@@ -1,10 +1,12 @@
 """The documents of a copy and their columns, as they were at one moment."""
 
 from collections.abc import Hashable, Mapping, Sequence
+from itertools import repeat
 from typing import Final
 
 from zkv.core.shard.key_layout import Row
 from zkv.documents.meter import each
+from zkv.documents.query.used_paths import united
 from zkv.documents.store.copies import costs
 from zkv.documents.store.copies.columns import Column, Definition, Keys
 from zkv.documents.store.layout.page_decoding import decoded_page
@@ -136,8 +138,8 @@ class Table:
             part = slots[start : start + count]
             used = list(filter(self.live.__contains__, part))
             page = self.page(used)
-            page.documents = list(decoded_page(page, None))
+            page.documents = list(decoded_page(page, united([one.paths for one in definitions])))
             for own, definition in zip(found, definitions, strict=True):
-                keys = dict(zip(used, definition.derive(page), strict=True))
-                own += [keys.get(slot, ()) for slot in part]
+                keys = definition.derive(page)
+                own += keys if len(used) == len(part) else map(dict(zip(used, keys, strict=True)).get, part, repeat(()))
         return found

@@ -66,7 +66,8 @@ class FindCursor:
         """Return up to `count` further results as BSON. Only the first batch is checked to show one moment."""
         if count and not self._matches.is_begun:
             first = partial(self._first_batch, count, byte_limit)
-            return asks.at_one_moment(self._matches, asks.results(count, byte_limit), first)
+            ask = asks.results(count, byte_limit, decodes=self._matches.query.form is not None)
+            return asks.at_one_moment(self._matches, ask, first)
         return self._batch(count, byte_limit)
 
     def _first_batch(self, count: int, byte_limit: int) -> Steps[list[bytes]]:

@@ -96,7 +96,9 @@ def _with_digits(text: str) -> float:
 
 
 def _with_lost_digits(text: str) -> float:
-    return number if _spells(text, number := float(text)) else _long(text)
+    number = float(text)
+    is_usual = 1e-300 < abs(number) < 1e12 and len(text.lstrip("-0.")) <= 17  # quicker than `_spells`
+    return number if is_usual or _spells(text, number) else _long(text)
 
 
 def _long(text: str) -> LongFloat:

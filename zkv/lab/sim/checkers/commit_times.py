@@ -6,8 +6,10 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from zkv.core.commit_times import wall_ms_at
+from zkv.core.node.changefeeds.timed_page import wanted_by
 from zkv.core.protocol.frames import ReplyFrame, RequestFrame
 from zkv.core.shard.changefeed.records import position_of
+from zkv.core.shard.changefeed.selection import Selection
 from zkv.core.shard.changefeed.timed_messages import ReadTimedChanges, TimedChanges
 from zkv.ids import ShardId
 from zkv.lab.sim.environment.world import InvariantViolation, World
@@ -24,7 +26,9 @@ class _Page(NamedTuple):
     reply: TimedChanges
 
     def covers(self, key: bytes) -> bool:
-        end = self.reply.end
+        end, wanted = self.reply.end, wanted_by(self.request)
+        if wanted is not None and not Selection(wanted.prefixes, b"", b"", wanted.kinds).has(key):
+            return False
         return key.startswith(self.request.prefix) and self.request.start <= key and (not end or key < end)
 
 

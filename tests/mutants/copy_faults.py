@@ -63,7 +63,9 @@ FAULTS = (
         Edit(
             _ATTEMPTS,
             _ANSWER,
-            "question = Question(matches.query, collection, expiry and (yield from read_expiry(state, collection)))\n"
+            "if expiry is not None:\n"
+            "                later = yield from read_expiry(state, collection)\n"
+            "                question = Question(matches.query, collection, later)\n"
             f"            {_ANSWER}",
         ),
     ),

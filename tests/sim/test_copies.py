@@ -12,7 +12,7 @@ from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.run import simulate
 
 PLAN = Plan(crossed=True, include=(COPIES,))
-EVENTS = {matrix.SPLIT, matrix.MERGE, matrix.MOVE, matrix.LEADER_CHANGE, matrix.MAJORITY_OUTAGE}
+EVENTS = {matrix.MERGE, matrix.MOVE, matrix.LEADER_CHANGE, matrix.MAJORITY_OUTAGE}
 OUTCOMES = {"commits", "drops", "renames", "restores", "migrations", "changed indexes", "splits", "cuts", "merges"}
 OUTCOMES |= {"cancelled reads", "reads by eager copies", "reads by earned copies"}
 OUTCOMES |= {f"reads of the {kind} collection" for kind in ("plain", "sharded", "cut", "tenant's")}

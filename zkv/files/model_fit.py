@@ -22,6 +22,7 @@ _ADVICE: Final = (
     " to store them unchecked, use --raw"
 )
 _COLUMN_TYPES: Final = {"text": TEXT, "day": "date", "array": "json", "object": "json"}
+_USUAL_TYPES: Final[dict[type, str]] = {str: "text", int: "int", float: "float", bool: "bool", datetime: "date"}
 _NEW_IDS: Final[dict[tuple[str, ...], Callable[[], object]]] = {
     ("uuid",): lambda: Binary.from_uuid(uuid4()),
     ("text",): lambda: str(ObjectId()),
@@ -137,6 +138,8 @@ class ModelFit:
     def _value(self, given: Any, field: FieldOutline, path: str, cell_levels: int = 0) -> Any:
         if given is None and field.allows_none:
             return None
+        if not (field.choices or field.class_name or field.alternatives) and _is_as_declared(given, field.types):
+            return given
         try:
             value = _checked(given, field, path)
             if field.alternatives:
@@ -228,6 +231,12 @@ def _fill_empty_cell(document: Document, field: FieldOutline) -> None:
         del document[field.name]
 
 
+def _is_as_declared(value: Any, types: tuple[str, ...]) -> bool:
+    """Whether a usual scalar needs neither a conversion nor a further check."""
+    kind = type(value)
+    return _USUAL_TYPES.get(kind) in types and (kind is not int or -(2**63) <= value < 2**63)
+
+
 def _checked(given: Any, field: FieldOutline, path: str) -> Any:
     """Return a value in its stored form, without a look at its parts. Raises _Misfit."""
     value = _converted(given, field.types)
@@ -256,8 +265,9 @@ def _converted(value: Any, types: tuple[str, ...]) -> Any:
         own = "float" if isinstance(value, float) else "int"
         if own not in types or (isinstance(value, LongFloat) and value.loses_digits):
             value, types = value.text if isinstance(value, LongFloat) else str(value), ("decimal",)
-    if any(_has_type(value, kind) for kind in types):
-        return value
+    for kind in types:
+        if _has_type(value, kind):
+            return value
     for kind in types:
         with suppress(ValueError, ArithmeticError, InvalidId):
             if isinstance(value, str) and kind in _FROM_TEXT:

@@ -14,7 +14,7 @@ from zkv.documents.store.layout.bson_codec import encode
 from zkv.documents.values import encode_key
 
 PREFIX = bytes(34)
-NO_DEFINITION = Definition("name", list, 1)
+NO_DEFINITION = Definition("name", list, None, 1)
 
 
 def drawn_keys(rng):

@@ -15,6 +15,8 @@ from zkv.client.documents.async_metering import run_metered
 from zkv.core.client.steps import TimeLimited
 from zkv.documents import limits
 from zkv.documents.store.layout import limits as layout_limits
+from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.values import encode_key
 from zkv.errors import HistoryGone, Timeout, Unavailable
 
 pytestmark = pytest.mark.rule(117)
@@ -224,3 +226,25 @@ def test_a_document_that_was_renewed_in_time_has_not_expired():
     assert outcome_of(call) == 1
     items.shop.wait(100)
     assert (items.count(), items.pool.answered) == (0, answered + 2)
+
+
+def test_a_query_shows_no_commit_without_an_earlier_one_of_a_shard_whose_clock_is_ahead(monkeypatch):
+    ways = Items()
+    name, memory = Namespace("shop", "spread"), ways.shop.memory
+    ways.shop.run(ways.shop.client.create_collection(name, is_sharded=True))
+    ways.usual.spread.insert_many({"_id": id, "n": 0} for id in range(40))
+    memory.cuts = [cut := ways.shop.run(ways.shop.client.current(name)).prefixes[8]]
+    collection = ways.shop.client.cached(name)
+    buckets = {collection.bucket(encode_key(id)) >= 8: id for id in range(40)}
+    ways.warm(call=lambda: ways.copied.spread.count_documents({"n": 1}))
+    page_of, writes = memory._changes_page, [buckets[False], buckets[True]]
+
+    def ahead_in_first_shard(window, most=None):
+        while window.start >= cut and writes:  # the first shard has replied
+            ways.usual.spread.update_one({"_id": writes.pop(0)}, {"$set": {"n": 1}})
+        page = page_of(window, most)
+        return page._replace(resolved=2**62) if window.start < cut else page
+
+    monkeypatch.setattr(memory, "_changes_page", ahead_in_first_shard)
+    assert ways.is_answered(lambda: writes.append(ways.copied.spread.count_documents({"n": 1})))
+    assert writes == [2]

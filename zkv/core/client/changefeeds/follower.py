@@ -72,6 +72,11 @@ class Follower:
         self._has_news = False  # a change is not part of the last cut
         self._has_partial = False
 
+    @property
+    def is_spread(self) -> bool:
+        """Whether the followed keys can be in several shards."""
+        return len(self._followed) > 1
+
     def follow(self, prefixes: Iterable[bytes]) -> Steps[None]:
         """Follow the keys with these prefixes, and no others.
 

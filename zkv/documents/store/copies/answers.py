@@ -123,7 +123,7 @@ class Answers:
 
     def _in_order_of_ids(self, slots: Iterable[int]) -> list[int]:
         """Under a collation, the first of equal texts stands for all. Without one, the order of slots will do."""
-        return list(slots) if self._query.collation is None else sorted(slots, key=self._table.row_keys.__getitem__)
+        return list(slots) if self._query.collation is None else ordered(list(slots), self._table.row_keys.__getitem__)
 
     def _select(self, within: set[int]) -> Selected:
         sure, possible = self._question.selection.select(self._columns, within)

@@ -28,6 +28,7 @@ from zkv.errors import Overloaded, Timeout, Unavailable, ZkvError
 KEEP_S: Final = 300  # a copy that is not refreshed for this long is freed, and the shards stop keeping its changes
 HELD_BYTES = 256 * 1024  # of the changes that one call applies
 LARGE_DOCUMENT: Final = "the collection has a document of about 1 MiB or more"
+_PASSES_MAX: Final = 3  # of one turn over several shards
 _PAUSES_MAX: Final = 40  # of a call that waits for the turns of others
 
 type Refresh = Steps[list[Change]]
@@ -164,9 +165,13 @@ class Copy:
             own.has_ended = True
 
     def _serve(self, wanted: Sequence[Definition], wished: Sequence[Definition], budget: int) -> Steps[bool]:
-        yield from self._refresh()
+        """A cut by the clocks of several shards can omit an earlier commit. A pass without changes rules that out."""
+        for _ in range(_PASSES_MAX):
+            is_moving = (yield from self._refresh()) and self._feed.is_spread
+            if not (is_moving and self._feed.is_current):
+                break
         self._build(wished, self._build(wanted, budget))
-        return self._feed.is_current
+        return self._feed.is_current and not is_moving
 
     def _step(self, wanted: Sequence[Definition], budget: int) -> Steps[bool]:
         if self._unread:
@@ -187,12 +192,14 @@ class Copy:
             budget -= cost
         return budget
 
-    def _refresh(self) -> Steps[None]:
+    def _refresh(self) -> Steps[bool]:
+        """Apply the next changes, and return whether there were any."""
         steps = self._feed.refresh()
         changes = yield from self._asking(steps if self._around is None else self._around(steps))
         self.idle_rounds = 0
         if changes:
             self._apply(changes)
+        return bool(changes)
 
     def _apply(self, changes: Sequence[Change]) -> None:
         rows: dict[bytes, bytes | None] = {}

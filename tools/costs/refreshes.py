@@ -1,11 +1,24 @@
-"""The loads of a copy's refresh that finds no change."""
+"""The loads of copies: a refresh that finds no change, and a query that a copy answers."""
+
+from contextlib import nullcontext
+from functools import partial
 
 import zkv
+from tools.application.pages import data
 from tools.costs.loads import Load, gather_leaders
+from zkv.client.documents.blocking import application_store
+from zkv.client.per_loop import PerLoop
 from zkv.client.runners import run_async
 from zkv.core.client.changefeeds.follower import Follower
 from zkv.core.formats import apps, tenants
 from zkv.core.formats.documents import DOCUMENTS
+from zkv.documents.store.copies.pool import Copies, Pool
+
+
+def use_pool(client: zkv.AsyncClient, bytes_max: int) -> None:
+    """Give the client's later handles a pool that loads at once, so that no count has a part of a load."""
+    copies = Copies(Pool(bytes_max, nullcontext(), is_eager=True), None, 1)
+    client._documents = PerLoop(partial(application_store, copies=copies))
 
 
 def _collection(tenant: int) -> bytes:
@@ -26,4 +39,11 @@ async def refresh_loads(client: zkv.AsyncClient) -> dict[str, Load]:
         await client.put(_collection(1) + b"/d%d" % number, b"", table=DOCUMENTS)
         await refresh(number)
 
-    return {"an empty refresh": refresh, "another's put and a refresh": after_other_tenant}
+    use_pool(client, 1 << 24)
+    invoices = client.app("copied").collection("invoices", data.Invoice, indexes=[zkv.Index(data.INDEX)])
+    await invoices.insert_many(data.invoices(400))
+    return {
+        "an empty refresh": refresh,
+        "another's put and a refresh": after_other_tenant,
+        "a list of 50 from a copy": lambda _: invoices.find({"account": 1}, sort=data.NEWEST, limit=50).to_list(),
+    }

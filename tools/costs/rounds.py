@@ -19,7 +19,7 @@ from tools.costs.bulk import BulkLoad, bulk_loads
 from tools.costs.cluster import ADDRESS, Cluster
 from tools.costs.counter import BytecodeCounter, uncounted
 from tools.costs.loads import Load, prepare
-from tools.costs.refreshes import refresh_loads
+from tools.costs.refreshes import refresh_loads, use_pool
 from tools.costs.table import Profiles
 from tools.costs.transactions import transaction_loads
 
@@ -37,6 +37,7 @@ _REST_S: Final = 10  # a multiple of the intervals of periodic work
 async def run_loads(cluster: Cluster, counter: BytecodeCounter) -> Profiles:
     """Return the counts of one round of each load, and of one second of rest."""
     client = await zkv.connect_async(ADDRESS, timeout_s=60)
+    use_pool(client, 0)
     loads = await prepare(cluster, client)
     gc.disable()  # a collection would run finalizers in any role
     profiles = {name: await _usual_round(load, cluster, counter) for name, load in loads.items()}

@@ -7,7 +7,7 @@ calls unusual. So a document in an older form is converted at each call, by the 
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
-from itertools import compress, filterfalse, islice, pairwise
+from itertools import compress, filterfalse, islice, pairwise, takewhile
 from math import fsum
 from operator import neg
 from typing import Any, Final
@@ -70,8 +70,10 @@ class Answers:
             question.expiry.require_live_in(self._query.form, table.page(self._unusual_matches))
 
     def count(self) -> int:
-        """Return the number of matches, whatever the skip and the limit are."""
-        return len(self._usual_matches()) + len(self._unusual_matches)
+        """Return the number of matches with those that the query skips, at least up to its limit."""
+        query = self._query
+        usual = self._some(query.skip + query.limit) if query.limit else self._usual_matches()
+        return len(usual) + len(self._unusual_matches)
 
     def page(self, most: int) -> Page:
         """Return the results in their order, unless they are more than `most`. Without a sort, that is by `_id`."""
@@ -80,7 +82,7 @@ class Answers:
         if query.sort and self._unusual_matches and query.form is not None:
             self._require_place(query.form.lens(sort_paths(query.sort), True))
         if not query.sort:
-            slots = [*self._usual_matches(), *self._unusual_matches]
+            slots = [*self._some(most + 1), *self._unusual_matches]
             slots = slots if len(slots) > most else sorted(slots, key=self._table.row_keys.__getitem__)
         elif TIES in query.sort or self._is_by_score:
             slots, _ = self._first(wanted, query.sort.get(TIES, 1))
@@ -134,6 +136,18 @@ class Answers:
             return within
         sure, possible = self._select(self._table.live if within is None else within)
         return sure if len(sure) == len(possible) else sure.union(self._tested(list(possible - sure)))
+
+    def _some(self, wanted: int) -> list[int]:
+        """Return so many usual matches, or all if they are fewer. If many can match, it selects among few at first."""
+        live, count, found = self._table.live, 4 * wanted, list[int]()
+        size, rest = self._question.selection.size(self._columns, len(live)), iter(live)
+        parts = (set(islice(rest, count << step)) for step in range(len(live))) if SPARSE * count < size else [live]
+        for part in takewhile(bool, parts):
+            selected = self._select(part)
+            found += islice(self._matching(selected.possible, selected), wanted - len(found))
+            if len(found) == wanted:
+                break
+        return found
 
     def _tested(self, slots: list[int]) -> list[int]:
         """Return the slots whose documents pass the query's filter, and have not expired."""

@@ -8,6 +8,7 @@ from bson import Regex
 
 from zkv.documents.collation import Collation, fold_filter
 from zkv.documents.collation.folding import has_string
+from zkv.documents.geo.regions import REGION_OPERATORS
 from zkv.documents.meter import each
 from zkv.documents.query import Interval, intervals
 from zkv.documents.query.conditions import conditions_in_all, is_operators, regex_of
@@ -33,6 +34,7 @@ from zkv.documents.values import encode_key, is_exact
 
 _AFTER: Final = b"\xff"  # more than any byte that follows a key
 _OF_FEW_OPERANDS: Final = ("$exists", "$size", "$type")  # so each of these conditions can have a column of its own
+_GEO_KINDS: Final = ("2d", "2dsphere")  # of indexes; no column narrows a region as they do
 _CONDITIONS_MAX: Final = 2_000
 _COLUMNS_MAX: Final = 40
 
@@ -107,6 +109,8 @@ class Question:
         self._conditions += 1
         if self._conditions > _CONDITIONS_MAX:
             raise Declined("its filter has too many conditions")
+        if name in REGION_OPERATORS and any(one.kind in _GEO_KINDS for one in self._collection.ready_indexes):
+            raise Declined("its filter has a region, and the collection has a geospatial index")
         if name in NEGATIONS:
             return Not(self._field(path, negated(name, operand), collation))
         if name == "$all" and operand:

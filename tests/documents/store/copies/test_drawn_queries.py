@@ -130,6 +130,7 @@ def query(rng, condition, paths, *, has_text):
         " ".join(one[: rng.choice([2, 9])] for one in rng.sample(WORDS, rng.choice([1, 2]))),
         rng.choice([2, 9]),
     )
+    facets = {"own": counting[1:], "first": [{"$sortByCount": f"${paths[0]}"}], "all": [{"$count": "n"}]}
     kinds = {
         "find": lambda one: sorted(map(repr, one.find(filter, **options))),
         "sorted": lambda one: repr(one.find(filter, sort=sort, **window, **options).to_list()),
@@ -137,6 +138,7 @@ def query(rng, condition, paths, *, has_text):
         "count": lambda one: one.count_documents(filter, **window, **options),
         "distinct": lambda one: keys(one.distinct(path, filter)),
         "groups": lambda one: keys(one.aggregate(counting)),
+        "facets": lambda one: keys(one.aggregate([counting[0], {"$facet": facets}])),
         "pipeline": lambda one: repr(
             one.aggregate([{"$match": filter}, {"$sort": sort}, {"$limit": 5}], **options).to_list()
         ),

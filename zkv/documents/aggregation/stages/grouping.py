@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from zkv.documents import limits
 from zkv.documents.aggregation.accumulation import Accumulator, Field
-from zkv.documents.aggregation.accumulators import COUNT, compile_accumulator
+from zkv.documents.aggregation.accumulators import COUNT, TIMES, compile_accumulator
 from zkv.documents.aggregation.stage import Chain, Context, Document, Memory, Scope, Stage, Step
 from zkv.documents.aggregation.stages.selecting import SORT_MEMORY, Sorted
 from zkv.documents.errors import Code, DocumentError
@@ -143,7 +143,7 @@ class _Counter(Step):
         self._count = 0
 
     def feed(self, documents: Iterable[Document]) -> Iterable[Document]:
-        self._count += sum(1 for _ in documents)
+        self._count += sum(document.get(TIMES, 1) for document in documents)
         return ()
 
     def finish(self) -> Iterable[Document]:

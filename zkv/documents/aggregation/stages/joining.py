@@ -49,6 +49,7 @@ from zkv.documents.values.order import is_string
 LOOKUP_MEMORY = "$lookup needs more than 104857600 bytes for the documents that match one document"
 GRAPH_MEMORY = "$graphLookup needs more than 104857600 bytes for the documents that one document leads to"
 _FIRST_BATCH: Final = 16  # documents; a `$limit` can follow the join
+BRANCH: Final = "\0branch"  # in a document that only this branch of `$facet` gets; no field of BSON can have this name
 _FACET_DOCUMENTS: Final = 1_000  # that each pipeline gets at once
 FACET_MEMORY = "$facet needs more than 104857600 bytes for its documents"
 
@@ -433,7 +434,8 @@ class _Facets(Step):
         given = iter(documents)
         while batch := Batch(given, _FACET_DOCUMENTS):
             for name, chain in each(self._chains.items()):
-                self._results[name] += yield from _collected(chain.feed(batch), self._memory)
+                own = [one for one in batch if one.get(BRANCH, name) == name]
+                self._results[name] += yield from _collected(chain.feed(own), self._memory)
 
     def finish(self) -> Iterator[Item]:
         for name, chain in self._chains.items():

@@ -7,9 +7,10 @@ calls unusual. So a document in an older form is converted at each call, by the 
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
-from itertools import compress, filterfalse, islice, pairwise, takewhile
+from heapq import nlargest, nsmallest
+from itertools import compress, filterfalse, islice, pairwise, repeat, takewhile
 from math import fsum
-from operator import neg
+from operator import itemgetter, neg
 from typing import Any, Final
 
 from zkv.documents.aggregation.accumulators import TIMES
@@ -31,6 +32,7 @@ from zkv.documents.store.layout.pages import Page
 from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.store.reading.ties import with_ties
 from zkv.documents.text.scores import orders_ties_by_id, sorts_by_score, uses_score
+from zkv.documents.values import sort_key
 from zkv.documents.values.keys import decoded_double, encode_key
 
 UNUSUAL_MAX = 64  # documents; with more, an index on the nodes can be faster than their conversion
@@ -83,7 +85,7 @@ class Answers:
             self._require_place(query.form.lens(sort_paths(query.sort), True))
         if not query.sort:
             slots = [*self._some(most + 1), *self._unusual_matches]
-            slots = slots if len(slots) > most else sorted(slots, key=self._table.row_keys.__getitem__)
+            slots = slots if len(slots) > most else self._by_id(slots)
         elif TIES in query.sort or self._is_by_score:
             slots, _ = self._first(wanted, query.sort.get(TIES, 1))
         else:
@@ -98,34 +100,46 @@ class Answers:
 
     def with_each_key(self, name: Hashable) -> Page:
         """Return matches that together have each key of all matches in this column."""
-        slots, found = self._in_order_of_ids(self._usual_matches())[::-1], dict[bytes, int]()
+        slots, found = self._by_id(self._usual_matches())[::-1], dict[bytes, int]()
         firsts = dict(zip(map(self._columns[name].of_slot.__getitem__, slots), slots, strict=True))
         for own, slot in each(sorted(firsts.items(), key=lambda item: self._table.row_keys[item[1]])):
             for key in each_key(own):
                 found.setdefault(key, slot)
-        return self._table.page(self._in_order_of_ids({*found.values(), *self._unusual_matches}))
+        return self._table.page(self._by_id({*found.values(), *self._unusual_matches}))
 
-    def tallied(self, name: Hashable, paths: Paths) -> list[Document]:
-        """Decode the keys of the matches in a column of `of_counting`, each once and with its number as TIMES.
+    def tallied(self, names: Sequence[Hashable]) -> list[list[Document]]:
+        """Decode the keys of the usual matches in each column of `of_counting`, each once and with its number as TIMES.
 
-        The unusual matches follow whole, as the caller sees them at the paths.
+        If equal values can have different spellings, the one with the least `_id` comes first, and so stands for all.
         """
-        slots, times = self._in_order_of_ids(self._usual_matches()), Counter[bytes]()
-        for own, count in each(Counter(map(self._columns[name].of_slot.__getitem__, slots)).items()):
+        slots = self._usual_matches()
+        found = [self._tally(self._columns[name], slots) for name in names]
+        for rows in found:
+            values = {sort_key({**row, TIMES: 0}) for row in each(rows)}
+            if len(values) < len(rows) or self._query.collation is not None:
+                return [self._tally(self._columns[name], self._by_id(slots)) for name in names]
+        return found
+
+    def unusual_documents(self, paths: Paths) -> list[Document]:
+        """Return the matches that `tallied` leaves out, as the caller sees them at the paths."""
+        page = self._table.page(self._unusual_matches)
+        return list(self._matches.in_form(page, exact_page(page), paths))
+
+    def _tally(self, column: Column, slots: Iterable[int]) -> list[Document]:
+        times = Counter[bytes]()
+        for own, count in each(Counter(map(column.of_slot.__getitem__, slots)).items()):
             for key in each_key(own):
                 times[key] += count
-        rows = [{**row, TIMES: count} for row, count in zip(exact_documents(list(times)), times.values(), strict=True)]
-        page = self._table.page(self._unusual_matches)
-        return [*rows, *self._matches.in_form(page, exact_page(page), paths)]
+        return [{**row, TIMES: count} for row, count in zip(exact_documents(list(times)), times.values(), strict=True)]
 
     def _require_place(self, lens: Lens) -> None:
         """An index has an invalid document at the place of a default that it lacks, and a sort in memory at null."""
         if not lens.passes(list(map(lens.shown, decoded_page(self._table.page(self._unusual_matches), None)))):
             raise Declined("the model cannot read a sorted field of one of its matches")
 
-    def _in_order_of_ids(self, slots: Iterable[int]) -> list[int]:
-        """Under a collation, the first of equal texts stands for all. Without one, the order of slots will do."""
-        return list(slots) if self._query.collation is None else ordered(list(slots), self._table.row_keys.__getitem__)
+    def _by_id(self, slots: Iterable[int]) -> list[int]:
+        """Sort slots by the keys of their rows. A load has put them nearly in that order, so that is quick."""
+        return sorted(slots, key=self._table.row_keys.__getitem__)
 
     def _select(self, within: set[int]) -> Selected:
         sure, possible = self._question.selection.select(self._columns, within)
@@ -244,14 +258,17 @@ class Answers:
         selected = self._select(self._table.live)
         slots = list(selected.possible)
         scores = [_scores(self._columns[question.text], bounds, slots) for bounds in each(question.clauses)]
-        totals = list(map(fsum, zip(*scores, strict=True)))
-        ranks = list(zip(map(neg, totals), map(row_keys.__getitem__, slots), slots, strict=True))
-        if len(self._collection.prefixes) > 1 or self._query.after is not None:
-            ranks = [(score, key[id_at:], slot) for score, key, slot in each(ranks)]
-        if (after := self._query.after) is not None:
+        totals = scores[0] if len(scores) == 1 else list(map(fsum, zip(*scores, strict=True)))
+        needed, after = wanted + len(slots) - len(selected.sure), self._query.after
+        if after is None and needed < len(slots):
+            are_enough = list(map(nlargest(needed, totals)[-1].__le__, totals))
+            slots, totals = list(compress(slots, are_enough)), list(compress(totals, are_enough))
+        ids = map(itemgetter(slice(id_at, None)), map(row_keys.__getitem__, slots))
+        ranks: Iterable[tuple[float, bytes, int]] = zip(map(neg, totals), ids, slots, strict=True)
+        if after is not None:
             last = -after[next(iter(self._query.sort))], encode_key(after[TIES])
-            ranks = [one for one in each(ranks) if one[:2] > last]
-        return list(islice(self._matching((slot for _, _, slot in ordered(ranks)), selected), wanted))
+            ranks = [one for one in each(list(ranks)) if one[:2] > last]
+        return list(islice(self._matching([slot for _, _, slot in nsmallest(needed, ranks)], selected), wanted))
 
 
 def _scores(column: Column, bounds: Sequence[bytes], slots: Sequence[int]) -> list[float]:
@@ -260,4 +277,4 @@ def _scores(column: Column, bounds: Sequence[bytes], slots: Sequence[int]) -> li
     best: dict[int, float] = {}
     for score, run in each(sorted(runs, key=lambda one: one[0], reverse=True)):  # the best score comes last
         best |= dict.fromkeys(column.slots[run], decoded_double(score, descending=True))
-    return [best.get(slot, 0.0) for slot in slots]
+    return list(map(best.get, slots, repeat(0.0)))

@@ -4,6 +4,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from zkv.documents.aggregation.pipeline import Pipeline
+from zkv.documents.aggregation.stage import ParsedStages, parse_stage
+from zkv.documents.aggregation.stages.joining import BRANCH
 from zkv.documents.aggregation.tallies import Counting, counting_of
 from zkv.documents.aggregation.used_paths import pipeline_paths
 from zkv.documents.query.used_paths import Paths
@@ -69,15 +71,33 @@ def documents_of(pipeline: Pipeline) -> Ask[Counts] | str:
     if pipeline.foreign or pipeline.output is not None:
         return "its pipeline joins or writes"
     stages, pushed = pipeline.stages.parsed, pipeline.pushed
-    counting = None if pushed.skip or pushed.limit else counting_of(stages)
-    if counting is not None:
-        return partial(_tally, counting, pipeline_paths(stages))
+    if not (pushed.skip or pushed.limit) and (countings := _countings(stages)):
+        return partial(_tally, countings, pipeline_paths(stages))
     if not pushed.sort:
         return "its pipeline neither counts by fields, nor begins with a sort"
     return lambda question: lambda answers: ([], results(limits.PAGE_ROWS, limits.PAGE_BYTES)(question)(answers))
 
 
-def _tally(counting: Counting, paths: Paths, question: Question) -> Callable[[Answers], Counts]:
+def _countings(stages: ParsedStages) -> dict[str, Counting]:
+    """Describe stages that only count: under the name "", or by each branch of a `$facet`. Otherwise return none."""
+    if not stages or stages[0][0] != "$facet":
+        return {} if (counting := counting_of(stages)) is None else {"": counting}
+    found = {}
+    for name, branch in stages[0][1].items():
+        parsed = list(map(parse_stage, branch))
+        if (counting := Counting(()) if parsed and parsed[0][0] == "$count" else counting_of(parsed)) is None:
+            return {}
+        found[name] = counting
+    return found
+
+
+def _tally(countings: dict[str, Counting], paths: Paths, question: Question) -> Callable[[Answers], Counts]:
     question.read(paths)
-    name = question.need(keys.of_counting(counting))
-    return lambda answers: (answers.tallied(name, paths), ())
+    names = [question.need(keys.of_counting(one)) for one in countings.values()]
+
+    def answer(answers: Answers) -> Counts:
+        branches = zip(countings, answers.tallied(names), strict=True)
+        rows = [{**row, BRANCH: branch} if branch else row for branch, own in branches for row in own]
+        return [*rows, *answers.unusual_documents(paths)], ()
+
+    return answer

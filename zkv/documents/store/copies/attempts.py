@@ -108,7 +108,9 @@ class _Attempt:
             yield from self._state.catalogue.find(matches.namespace)
             yield from self._pay(_UNLIMITED)
         for found in (yield from self.answer(ask)):
-            self._wish(self._detour)
+            if self._lacking:
+                with suppress(ZkvError):
+                    yield from self._advance(self._detour)
             if self._state.reads is not None:
                 self._report(self._state.reads)
             return (yield from use(found))

@@ -130,7 +130,7 @@ def of_counting(counting: Counting) -> Definition:
         return _packed(key for row in tally.results() for key in [encode(_without_times(row))] * row[TIMES])
 
     def derive(page: Page) -> Sequence[Keys]:
-        if counting.unwound or "." in "".join(counting.paths):
+        if not is_simple:
             return _attempts(of_one, exact_fields(_undecoded(page), frozenset(names)))
         cut = field_cutting.cut(page.contents, {name.encode() for name in names}) if page else None
         if cut is not None and not any(map(is_, cut, page.contents)):  # none has stayed whole
@@ -138,7 +138,8 @@ def of_counting(counting: Counting) -> Definition:
         return _attempts(of_fields, exact_fields(_undecoded(page), frozenset(names)))
 
     names = list(dict.fromkeys(path.partition(".")[0] for path in (*counting.paths, counting.unwound) if path))
-    return Definition(counting, derive, frozenset(), costs.KEY * (4 if counting.unwound else 1))
+    is_simple = not counting.unwound and "." not in "".join(counting.paths)
+    return Definition(counting, derive, frozenset(), costs.KEY * (1 if is_simple else 8))
 
 
 def _without_times(row: Document) -> Document:

@@ -24,9 +24,10 @@ _COSTLY: Final = "a copy costs more than it saves, as when the collection change
 _MEASURED_AFTER: Final = 100_000  # of costs, so that the slow query log can soon say that a collection is too large
 _PATIENCE_MAX: Final = 256
 _SURPLUS_MAX: Final = 2_000_000
-_FREE_WISHES: Final = 32
+_FREE_WISHES: Final = 96
+_BUILT_TOGETHER: Final = 6  # columns, for which each document is decoded once
 _WISH_FACTOR: Final = 16  # a query that lacks a column lets the copy's other queries spend so many times its cost
-_WISHES_MAX: Final = 48
+_WISHES_MAX: Final = 96
 
 
 class Account:
@@ -134,14 +135,14 @@ class Pool:
             return are_wanted
 
     def wished(self, account: Account, copy: Copy) -> list[Definition]:
-        """Return the next column that a query of the copy should help to build, if there is one."""
+        """Return the next columns that a query of the copy should help to build."""
         if not account.wishes:
             return []
         with self._lock:
             account.wishes = {name: one for name, one in account.wishes.items() if copy.table.column(name) is None}
             found = [one for one, is_wanted in account.wishes.values() if is_wanted]
             account.credit = account.credit if account.wishes else 0
-            return found if self.is_eager else found[:1] if account.credit > 0 else []
+            return found if self.is_eager else found[:_BUILT_TOGETHER] if account.credit > 0 else []
 
     def bill(self, account: Account, copy: Copy, saved: int) -> None:
         """Count what a call has saved by the copy, and what that has cost. End the copy if it is of no further use."""

@@ -14,7 +14,8 @@ from zkv.documents.store.layout.pages import Page
 from zkv.documents.store.layout.stored_documents import Stored
 
 DOCUMENT_BYTES: Final = 320  # of memory for a document beside its BSON and its columns: its key, slot and objects
-_COLUMNS_MAX: Final = 48
+_COLUMNS_MAX: Final = 256
+_COLUMN_SHARE: Final = 3  # the columns may take so many times the memory of the documents
 _DECODED_BYTES: Final = 256 * 1024  # of the documents that are decoded at a time
 
 
@@ -72,11 +73,14 @@ class Table:
     def build(self, definitions: Sequence[Definition], budget: int) -> int:
         """Extend the least complete of these columns by one step within the budget. Return its cost, or 0 at the end.
 
-        Beyond the most columns that a table has, those go that were begun first.
+        If the columns are too many or too large, those go that were begun first.
         """
+        is_new = any(one.name not in self.columns for one in definitions)
         columns = [self.columns.setdefault(one.name, Column(one)) for one in definitions]
-        others = [name for name, column in self.columns.items() if column not in columns]
-        for name in others[: max(0, len(self.columns) - _COLUMNS_MAX)]:
+        for name in [name for name, column in self.columns.items() if column not in columns] if is_new else ():
+            documents = self.content_bytes + DOCUMENT_BYTES * len(self.contents)
+            if len(self.columns) <= _COLUMNS_MAX and self.size <= (_COLUMN_SHARE + 1) * documents:
+                break
             del self.columns[name]
         done = [len(column.of_slot) for column in columns]
         start = min(done, default=len(self.contents))

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import nullcontext
+from math import inf
 
 import pytest
 from bson import Int64
@@ -47,8 +48,10 @@ def pass_minute(shop: Secured) -> None:
 
 
 def hold_refreshes(shop: Secured, monkeypatch: pytest.MonkeyPatch) -> asyncio.Queue[asyncio.Future[None]]:
-    """Each refresh puts a future into the queue, and waits for it."""
-    held, ask = asyncio.Queue(), shop.ask
+    """Each refresh puts a future into the queue, and waits for it. No clock changes the order of the commands."""
+    held, ask, now = asyncio.Queue(), shop.ask, shop.loop.time()
+    monkeypatch.setattr(document_limits, "SLICE_S", inf)
+    monkeypatch.setattr(shop.loop, "time", lambda: now)
 
     async def hold(request, **options):
         if getattr(request, "kind", None) == WATCH:
@@ -158,6 +161,14 @@ def test_profiler_names_the_copy_and_its_query_counts_for_the_index(secured, poo
     assert (explained["copy"], explained["executionStats"]["totalDocsExamined"]) == ({"answers": True}, 3)
     stats = secured.ok("admin", {"aggregate": "people", "pipeline": [{"$indexStats": {}}], "cursor": {}})
     assert {one["name"]: one["accesses"]["ops"] for one in stats["cursor"]["firstBatch"]} == {"_id_": 0, "age": 1}
+
+
+@pytest.mark.parametrize(("batch", "answers"), [({}, False), ({"batchSize": 119}, False), ({"batchSize": 120}, True)])
+def test_explain_says_what_happens_with_the_first_batch_of_the_command(secured, pool, batch, answers) -> None:
+    everyone = {**FIND, "filter": {"age": {"$gte": 0}}, **batch}
+    secured.ok("admin", everyone)
+    assert pool.answered == answers
+    assert secured.ok("admin", {"explain": everyone})["copy"]["answers"] == answers
 
 
 def test_idle_copy_is_freed_after_five_minutes(secured, pool, monkeypatch) -> None:

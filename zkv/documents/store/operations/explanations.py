@@ -117,15 +117,14 @@ def explain_count(state: StoreState, namespace: Namespace, query: Query, *, exec
 
 
 def with_copy(
-    state: StoreState, namespace: Namespace, name: str, query: Query, steps: Steps[Document]
+    state: StoreState, namespace: Namespace, name: str, query: Query, steps: Steps[Document], batch_size: int | None
 ) -> Steps[Document]:
     """Add to the explanation of a `find`, `count` or `distinct` whether a copy would answer that command."""
     explanation = yield from steps
     if name == "count":
         return explanation | (yield from explain_copy_of_count(state, namespace, query))
-    ask = (
-        asks.distinct(str(query.distinct)) if name == "distinct" else asks.results(limits.PAGE_ROWS, limits.PAGE_BYTES)
-    )
+    results = asks.results(batch_size or limits.PAGE_ROWS, limits.PAGE_BYTES)
+    ask = asks.distinct(str(query.distinct)) if name == "distinct" else results
     return explanation | (yield from attempts.explained(matches_of(state, namespace, query), ask))
 
 

@@ -8,6 +8,7 @@ from zkv.documents.store.catalogue.name_rules import check_name
 from zkv.documents.store.change_streams.options import is_change_stream
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.operations.aggregates import NO_COLLECTION
+from zkv.gateway.mongo import limits
 from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.command_fields import ARRAY, CURSOR, DOCUMENT, FLAG, HINT, TEXT, Fields
 from zkv.gateway.mongo.command_table import Needs
@@ -88,7 +89,9 @@ async def explain(call: Call) -> Reply:
     inner = call.inner(call.document("explain"))
     executes = call.command.get("verbosity", "allPlansExecution") != "queryPlanner"
     namespace = _source(inner) if inner.name == "aggregate" else inner.namespace
-    return _explanation(inner, await call.run(inner.store.explain(namespace, inner.command, executes=executes)))
+    batch_size = inner.number("batchSize", 0) or limits.FIRST_BATCH
+    found = inner.store.explain(namespace, inner.command, executes=executes, batch_size=batch_size)
+    return _explanation(inner, await call.run(found))
 
 
 def _explanation(explained: Call, plans: Mapping[str, object]) -> Reply:

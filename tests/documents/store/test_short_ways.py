@@ -94,3 +94,28 @@ def test_an_update_computes_only_the_entries_of_fields_that_it_touches(update, i
     users.update_one({"_id": 1}, update)
     assert bool(computed) == is_computed
     assert [one["_id"] for one in users.find({"a.tags": tag}, hint="a.tags_1")] == [1]
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize(
+    ("update", "is_computed", "entries"),
+    [
+        ({"$inc": {"n": 1}}, False, 1),
+        ({"$set": {"state.open": False}}, True, 0),
+        ({"$unset": {"state": 1}}, True, 0),
+        ({"$rename": {"state": "old"}}, True, 0),
+        ({"$set": {"state.open": False, "pinned": 1}}, True, 1),
+        ({"$set": {"missing": [1, 2]}}, True, 2),
+    ],
+)
+def test_a_partial_index_also_depends_on_the_fields_of_its_filter(update, is_computed, entries, monkeypatch) -> None:
+    shop, computed, usual = Shop(), [], row_operations.entries_of
+    users = database(shop).collection("users")
+    users.create_index(
+        "missing", partialFilterExpression={"$or": [{"state.open": True}, {"pinned": {"$exists": True}}]}
+    )
+    users.insert_one({"_id": 1, "state": {"open": True}})
+    monkeypatch.setattr(row_operations, "entries_of", lambda *given: computed.append(given) or usual(*given))
+    users.update_one({"_id": 1}, update)
+    assert bool(computed) == is_computed
+    assert users.find({}, hint="missing_1").explain()["executionStats"]["totalKeysExamined"] == entries

@@ -1,6 +1,6 @@
 """Computes the entries of a document in an index: its indexed values, encoded so that their bytes sort in order."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from functools import lru_cache, partial
 from hashlib import blake2b
 from itertools import chain
@@ -12,6 +12,7 @@ from zkv.documents.collation.scopes import filter_in
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, ordered, tick
 from zkv.documents.query import Filter, compile_filter
+from zkv.documents.query.used_paths import filter_paths
 from zkv.documents.store.catalogue.index_library_versions import is_ranked, require_readable
 from zkv.documents.store.indexes.kinds import KINDS
 from zkv.documents.store.indexes.ranked_text import ranked_entries
@@ -188,6 +189,16 @@ def has_same_entries(index: Index, before: Document, after: Document) -> bool:
     return True
 
 
+def ignores(index: Index, names: Set[str]) -> bool:
+    """Whether the entries of an index surely depend on none of these top-level fields."""
+    if index.kind or not names.isdisjoint([path.partition(".")[0] for path, _ in index.fields]):
+        return False
+    if (filter := index.partial_filter) is None:
+        return True
+    tested = _names_in(encode(filter))
+    return tested is not None and names.isdisjoint(tested)
+
+
 def shortened(values: bytes) -> bytes:
     """The encoded values, or their beginning and a hash if they are too long."""
     if len(values) <= VALUES_BYTES_MAX:
@@ -213,3 +224,10 @@ def key_value(index: Index, document: Mapping[str, Any], taken: bytes) -> Docume
 @lru_cache(maxsize=256)
 def _filter_of(spec: bytes, collation: Collation | None) -> Filter:
     return filter_in(collation, lambda: compile_filter(decode(spec)))
+
+
+@lru_cache(maxsize=256)
+def _names_in(spec: bytes) -> Set[str] | None:
+    """The top-level fields that a filter tests, or None if it may test any."""
+    paths = filter_paths(decode(spec))
+    return None if paths is None else {path.partition(".")[0] for path in paths}

@@ -4,7 +4,7 @@ A new document is put on condition that its key is absent, and a changed one on 
 was read. `indexes.unique_keys` builds the operations that keep a unique index free of duplicates.
 """
 
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
@@ -19,7 +19,7 @@ from zkv.documents.store.changes.descriptions import DELETE, INSERT, describe, w
 from zkv.documents.store.changes.former_kinds import recorded_tag, with_former_kind
 from zkv.documents.store.changes.journal import Journal
 from zkv.documents.store.changes.pre_images import with_image
-from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, sorted_entries
+from zkv.documents.store.indexes.entries import NO_ENTRIES, entries_of, has_same_entries, ignores, sorted_entries
 from zkv.documents.store.indexes.unique_keys import entry_key, put_entry, require_exact_rule
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
@@ -129,9 +129,9 @@ def _change_in(
     collection: Collection, bucket: int, encoded: bytes, effect: Effect, entries: list[EntryOperation]
 ) -> Change:
     """Build a change within one bucket. The operations on its index entries are added to `entries`."""
-    old, new, _, description, kept = effect
+    old, new, _, description, touched = effect
     for index in collection.indexes:
-        if kept and _reads_only(index, kept):
+        if touched is not None and ignores(index, touched):
             continue
         if old is not None and new is not None and has_same_entries(index, old.document, new.document):
             continue
@@ -161,13 +161,6 @@ def _change_in(
         exact = keyed.exact
         description = with_key(description or describe(INSERT, exact["_id"]), key_values(collection, exact))
     return Change(bucket, encoded, document_key(collection, bucket, encoded), old, new, description, entries)
-
-
-def _reads_only(index: Index, names: Set[str]) -> bool:
-    """Whether the entries of an index surely depend only on these top-level fields."""
-    if index.kind or index.partial_filter is not None:
-        return False
-    return names >= {path.partition(".")[0] for path, _ in index.fields}
 
 
 def homes_of(collection: Collection, changes: Sequence[Change]) -> list[int]:

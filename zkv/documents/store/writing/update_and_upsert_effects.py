@@ -89,15 +89,15 @@ class Effect(NamedTuple):
     """What a modification has done to one document.
 
     `before` is None if nothing matched. `after` is None if the document was deleted, or if nothing matched and nothing
-    was upserted. `description` describes an update or a replacement for change streams. `kept` has top-level
-    fields whose values an update has not touched.
+    was upserted. `description` describes an update or a replacement for change streams. `touched` has
+    each top-level field that an update may have set or removed; None stands for any.
     """
 
     before: Stored | None = None
     after: NewDocument | None = None
     is_changed: bool = False
     description: bytes = b""
-    kept: Set[str] = frozenset()
+    touched: Set[str] | None = None
 
 
 class Modification(NamedTuple):
@@ -135,7 +135,7 @@ def updated(update: Updating, stored: Stored, position: int | None, environment:
     found = None if update.is_replacement else differences(before, after, update.targets(old, position))
     description = describe(REPLACE, before["_id"]) if found is None else describe_update(before["_id"], found)
     kept = {name for name, value in old.items() if name in document and document[name] is value}
-    return Effect(stored, new, True, description, kept)
+    return Effect(stored, new, True, description, {*old, *document} - kept)
 
 
 def _exactly(content: bytes, compute: Callable[[], Document]) -> bytes:

@@ -5,6 +5,8 @@ from collections import defaultdict, deque
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
+from importlib import import_module
+from importlib.util import find_spec
 from math import inf, nan
 from typing import Any, NamedTuple, TypedDict
 from uuid import UUID, uuid4
@@ -13,7 +15,6 @@ from zoneinfo import ZoneInfo
 import msgspec
 import pytest
 from bson import ObjectId
-from django.utils.safestring import SafeString
 from markupsafe import Markup
 from pydantic import BaseModel, Field
 
@@ -27,7 +28,9 @@ from zkv.errors import CodecError
 MADRID = ZoneInfo("Europe/Madrid")
 EVE = datetime(2027, 3, 27, 9, tzinfo=MADRID)  # the clocks change in the next night
 USUAL = [UUID(int=7), EVE, EVE.astimezone(UTC), EVE.replace(tzinfo=None), EVE.date(), time(9), time(9, tzinfo=MADRID)]
-USUAL += [timedelta(days=-2, microseconds=1), Decimal("19.90"), nan, inf, -inf, SafeString("<b>"), Markup("<b>")]
+USUAL += [timedelta(days=-2, microseconds=1), Decimal("19.90"), nan, inf, -inf, Markup("<b>")]
+if find_spec("django"):  # The quick suite does not install it.
+    USUAL.append(import_module("django.utils.safestring").SafeString("<b>"))
 BEFORE, AFTER = NOTED_VALUES.since - 1, NOTED_VALUES.since
 
 

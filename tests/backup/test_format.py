@@ -75,7 +75,7 @@ def test_backup_has_the_last_releases_form_until_the_finish(
     ArchiveWriter(file, header).close()
     magic, _, pieces = file.getvalue().partition(b"\n")
     stored = msgpack.decode(zlib.decompressobj().decompress(pieces[8:]))
-    assert (magic, len(stored)) == (b"zkv backup " + version, fields + bool(finished))
+    assert (magic, len(stored)) == (b"zkv backup " + version, fields + 2 * bool(finished))
     assert read_archive(io.BytesIO(file.getvalue()))[0] == header
 
 

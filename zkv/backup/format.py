@@ -5,8 +5,8 @@ msgpack, compressed by zlib. The checksum is a CRC-32 that continues from the pi
 moved piece is found, too. The first message is the Header, the last one the End. All others have rows.
 
 A large value is a sequence of `LargePart`. The backup of a single tenant begins with a TenantHeader. Files of the
-versions 1 and 2 have a subset of these messages, so they are read in the same way. Version 4 adds `Header.finished`.
-It is written only after `zkv upgrade finish`, because the last release refuses it.
+versions 1 and 2 have a subset of these messages, so they are read in the same way. Version 4 adds `Header.finished` and
+`Header.origin`. It is written only after `zkv upgrade finish`, because the last release refuses it.
 
 If _HAS_SIZES follows the compressed Header within its piece, each later piece ends with a PieceSize. A check of the
 backup then need not decompress the rows. The tuned settings can follow _HAS_SIZES, as a map in msgpack.
@@ -76,10 +76,18 @@ class ArchivedAccess(Message, frozen=True, gc=False):
     roles: tuple[Role, ...] = ()
 
 
+class Origin(Message, frozen=True, gc=False):
+    """The id of the saved cluster, and the time of day by its clock right after the snapshot. 0 means unknown."""
+
+    cluster: int = 0
+    time_ms: int = 0
+
+
 class _Finished(Message, kw_only=True, frozen=True, gc=False):
-    """As a keyword, this field is the last one of each kind of header."""
+    """As keywords, these fields are the last ones of each kind of header. Version 3 lacks them."""
 
     finished: int = 0
+    origin: Origin = Origin()
 
 
 class Header(_Finished, tag=1, frozen=True, gc=False):
@@ -117,7 +125,7 @@ class TenantHeader(Header, tag=10, frozen=True, gc=False):
 def extended_header(header: Header, quotas: tuple[Quota, ...], settings: dict[str, int]) -> Header:
     """Return a header that has the tables and users of `header`, and these quotas and settings."""
     common = (header.created_s, header.newest, header.tables, header.access)
-    return HeaderWithSettings(*common, quotas, settings, finished=header.finished)
+    return HeaderWithSettings(*common, quotas, settings, finished=header.finished, origin=header.origin)
 
 
 class ArchivedRow(Message, frozen=True, gc=False):
@@ -200,10 +208,10 @@ class ArchiveWriter:
         if isinstance(header, HeaderWithSettings):
             suffix += _encode(header.settings)
             common = (header.created_s, header.newest, header.tables, header.access)
-            header = HeaderWithQuotas(*common, header.quotas, finished=header.finished)
+            header = HeaderWithQuotas(*common, header.quotas, finished=header.finished, origin=header.origin)
         is_new = BACKUPS.is_allowed(header.finished)
         file.write(MAGIC if is_new else _UNFINISHED_MAGIC)
-        fields = header if is_new else (header.__struct_config__.tag, *astuple(header)[:-1])
+        fields = header if is_new else (header.__struct_config__.tag, *astuple(header)[:-2])
         self._store(_compressed(_encode(fields)) + suffix)
 
     def write(self, table: int, rows: tuple[ArchivedRow, ...]) -> None:

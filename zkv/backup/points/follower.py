@@ -12,6 +12,7 @@ import zkv
 from zkv.backup.format import ArchivedAccess, Header, extended_header
 from zkv.backup.last_success import record_failure, record_success
 from zkv.backup.locations import Location
+from zkv.backup.origins import Origins
 from zkv.backup.owners.duties import adopt, after_backup
 from zkv.backup.owners.inventory import Inventory
 from zkv.backup.owners.marks import Label, cluster_name
@@ -70,6 +71,7 @@ class Follower:
         recorded: Callable[[Point], None],
     ) -> None:
         self._client = client
+        self._origins = Origins(client)
         self._location = location
         self._settings = settings
         self._note = note
@@ -235,6 +237,7 @@ class Follower:
 
     def _header(self, header: Header) -> Header:
         """Add users, quotas and settings to a point's header. While no coordinator replies, use the last known ones."""
+        header = self._origins.added_to(header)
         if time.monotonic() >= self._coordinator_at_s and not self._read_settings(header):
             self._coordinator_at_s = time.monotonic() + _CHECK_S
             self._note_once("zkv: while no coordinator replies, points have the last known users and quotas")

@@ -13,6 +13,7 @@ from zkv.backup.format import ArchivedAccess, ArchiveWriter, Content, Header, ex
 from zkv.backup.last_success import record_success, reporting_failure
 from zkv.backup.locations import Location, is_location, locate
 from zkv.backup.names import backup_name
+from zkv.backup.origins import Origins
 from zkv.backup.owners import duties
 from zkv.backup.owners.marks import Label, cluster_name
 from zkv.backup.quotas import archived_quotas, no_coordinator
@@ -122,7 +123,8 @@ def _backup_tenant(path: str, tenant: Tenant, keys: Keys, address: str, timeout_
         raise InvalidRequest("the backup of a tenant needs a name", advice="give a file, or s3://BUCKET/NAME.zkv")
     target = _stdout(keys) if location is None else location.writing(name)
     with o.connected(address, timeout_s) as client, target as file, progress("rows saved", None, None) as report:
-        writer = ArchiveWriter(file, header_for(tenant, int(time.time()), finished_in(client.shard_map())))
+        header = header_for(tenant, int(time.time()), finished_in(client.shard_map()))
+        writer = ArchiveWriter(file, Origins(client).added_to(header))
 
         def write(piece: Content) -> None:
             writer.write_piece(piece)
@@ -169,6 +171,7 @@ def _header_of(
     """
     tables = tuple([archived_table(info, pins) for info, pins in snapshot.contents.tables.values()])
     header = Header(created_s, snapshot.contents.newest, tables, access, finished=finished_in(client.shard_map()))
+    header = Origins(client).added_to(header)
     found = archived_quotas(client, {table.name for table in tables})
     settings = {} if only else archived_settings(client)
     if needs_coordinator and (found is None or settings is None):

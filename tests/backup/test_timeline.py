@@ -73,6 +73,8 @@ def madrid() -> Iterator[None]:
     [
         ("0:05", "2026-12-27T00:05:00.000+01:00"),
         ("14:05:30.25", "2026-12-27T14:05:30.250+01:00"),
+        ("10m ago", "2026-12-27T00:20:00.000+01:00"),
+        ("63d ago", "2026-10-25T01:30:00.000+02:00"),
         ("14:05Z", "2026-12-26T15:05:00.000+01:00"),
         ("2026-07-01 14:05", "2026-07-01T14:05:00.000+02:00"),
         ("2026-12-26T14:05:00.001-05:00", "2026-12-26T20:05:00.001+01:00"),
@@ -91,7 +93,7 @@ def test_local_time_that_is_repeated_or_skipped_is_refused(text: str) -> None:
         parse_time(text, datetime(2026, 10, 25, 12, tzinfo=UTC))
 
 
-@pytest.mark.parametrize("text", ["", "noon", "25:00", "1405", "0001-01-01T00:00"])
+@pytest.mark.parametrize("text", ["", "noon", "25:00", "1405", "0001-01-01T00:00", "10 ago", "-1m ago", "1e9d ago"])
 def test_other_text_is_refused(text: str) -> None:
     with pytest.raises(InvalidRequest, match="is not a time"):
         parse_time(text, datetime.now(UTC))

@@ -24,7 +24,7 @@ from zkv.backup.points.timeline import NO_PARENT, Timeline, shown_time
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
 from zkv.cli.render import note, print_json
-from zkv.cli.units import duration_option, size_option
+from zkv.cli.units import Duration, duration_option, size_option
 from zkv.core.protocol.backups import FAILED
 from zkv.errors import InvalidRequest
 from zkv.server.logs import is_stderr_the_journal
@@ -118,21 +118,23 @@ def described_log(location: Location, base: str) -> dict[str, Any]:
 
 
 def parse_time(text: str, now: datetime) -> int:
-    """Parse a time of day or an ISO time, and return it in milliseconds since 1970.
+    """Parse a time of day, an ISO time or `DURATION ago`, and return it in milliseconds since 1970.
 
     A time without a zone is local time, and a time without a date is on the day of `now`. Raises InvalidRequest if the
     text is no time, or if a change of the local clock repeats or skips it.
     """
     try:
-        if found := re.match(r"([0-9]{1,2}):", text):
+        if found := re.fullmatch(r"(\S+) +ago", text):
+            moment = now.astimezone(UTC) - timedelta(seconds=Duration(needs_unit=True)(found[1]))
+        elif found := re.match(r"([0-9]{1,2}):", text):
             clock = time.fromisoformat(found[1].zfill(2) + text[found.end(1) :])
             moment = datetime.combine(now.astimezone(clock.tzinfo).date(), clock)
         else:
             moment = datetime.fromisoformat(text)
         epoch, unit = datetime.fromtimestamp(0, UTC), timedelta(milliseconds=1)
         first_ms, last_ms = sorted([(moment.replace(fold=fold).astimezone() - epoch) // unit for fold in (0, 1)])
-    except (ValueError, OverflowError) as error:
-        advice = "give one such as 14:05, 14:05:30 or 2026-12-26T14:05:00+01:00, or `latest`"
+    except (ValueError, OverflowError, typer.BadParameter) as error:
+        advice = 'give one such as 14:05, 14:05:30 or 2026-12-26T14:05:00+01:00, "10m ago", or `latest`'
         raise InvalidRequest(f"{text!r} is not a time", advice=advice) from error
     if first_ms != last_ms:
         what = f"{text!r} is repeated or skipped by a change of the local clock"

@@ -29,7 +29,7 @@ ToOption = Annotated[
     typer.Option(
         "--to",
         metavar="TIME",
-        help="The last point of a continuous backup at or before 14:05 (today), an ISO time, or `latest`.",
+        help='The last point of a continuous backup at or before 14:05 (today), an ISO time, "10m ago", or `latest`.',
     ),
 ]
 ClusterOption = Annotated[

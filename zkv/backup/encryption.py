@@ -33,6 +33,10 @@ _ADVICE: Final = "use another backup"
 Keys = Sequence[bytes]  # the first one encrypts, and each one decrypts; none: no encryption
 
 
+class WrongKey(InvalidRequest):
+    """The given keys do not fit a file: it needs a key, another one, or none. Another backup would not help."""
+
+
 def new_key() -> str:
     """Return a random encryption key in hexadecimal digits, as a line of a key file has it."""
     return token_bytes(_KEY_BYTES).hex()
@@ -106,10 +110,10 @@ def check_last_chunk(file: BinaryIO, keys: Keys) -> None:
 def _check_magic(file: BinaryIO, keys: Keys) -> None:
     has_magic = is_encrypted(file)
     if has_magic and not keys:
-        raise InvalidRequest("the backup is encrypted", advice=f"give its key by --encryption-key or {KEY_VARIABLE}")
+        raise WrongKey("the backup is encrypted", advice=f"give its key by --encryption-key or {KEY_VARIABLE}")
     if keys and not has_magic:
         what = "the file is not an encrypted backup, so the key cannot authenticate it"
-        raise InvalidRequest(what, advice="if it was saved without a key, give none")
+        raise WrongKey(what, advice="if it was saved without a key, give none")
 
 
 def _cipher_of(file: BinaryIO, keys: Keys) -> "AESGCM":
@@ -120,7 +124,7 @@ def _cipher_of(file: BinaryIO, keys: Keys) -> "AESGCM":
         if compare_digest(check, expected):
             return cipher
     what = "the backup was encrypted with another key, or its first bytes are damaged"
-    raise InvalidRequest(what, advice="give the key with which it was saved")
+    raise WrongKey(what, advice="give the key with which it was saved")
 
 
 def _derived(key: bytes, salt: bytes) -> tuple["AESGCM", bytes]:

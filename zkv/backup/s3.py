@@ -12,7 +12,7 @@ import obstore
 from obstore.store import S3Store
 
 from zkv.backup import s3_listing
-from zkv.backup.s3_requests import Requests
+from zkv.backup.s3_requests import ArchivedObject, Requests
 from zkv.backup.stores import Stored
 from zkv.errors import InvalidRequest, StartError, TooLarge
 
@@ -84,7 +84,7 @@ class Bucket:
         self._requests.send(self.address(name), 0, lambda client: client.delete(name))
 
     def is_lasting(self, error: OSError) -> bool:
-        return "InvalidObjectState" in str(error.strerror)  # the object is in an archive class
+        return isinstance(error, ArchivedObject)
 
 
 class _Upload(io.RawIOBase):

@@ -30,6 +30,10 @@ _RETRIES: Final = 8  # by the library; the pauses add up to some seconds
 _PART_RETRY_DEADLINES: Final = 1.5  # allows a second attempt; for a third, the signature would be too old
 
 
+class ArchivedObject(OSError):
+    """S3 refuses to read an object, because it is in an archive class."""
+
+
 def deadline_s(size: int) -> float:
     """Return the seconds that one attempt to transfer `size` bytes may take.
 
@@ -102,10 +106,17 @@ def _call[T](address: str, call: Callable[[], T]) -> T:
     try:
         return call()
     except FileNotFoundError as error:
-        cause = f" ({_reason_of(error)})" if "<Code>NoSuchBucket<" in str(error) else ""
+        cause = f" ({_reason_of(error)})" if _code_of(error) == "NoSuchBucket" else ""
         raise FileNotFoundError(errno.ENOENT, f"no such object or bucket{cause}", address) from error
     except (BaseError, OSError, ValueError) as error:
-        raise OSError(errno.EIO, _reason_of(error), address) from error
+        kind = ArchivedObject if _code_of(error) == "InvalidObjectState" else OSError
+        raise kind(errno.EIO, _reason_of(error), address) from error
+
+
+def _code_of(error: Exception) -> str:
+    """Return the type of an error in S3's reply, or "". The library provides that reply only within its message."""
+    found = re.search(r"<Code>(\w+)</Code>", str(error))
+    return found[1] if found else ""
 
 
 def _reason_of(error: Exception) -> str:

@@ -11,6 +11,7 @@ from typing import BinaryIO, Protocol
 
 from msgspec.structs import replace
 
+from zkv.backup.encryption import WrongKey
 from zkv.backup.format import ArchivedRow, Content, Header, LargePart, Rows, read_archive
 from zkv.backup.points.ages import Ages
 from zkv.backup.points.segment import Point, read_segment
@@ -46,9 +47,10 @@ def _opened(reading: Reading, name: str) -> Iterator[BinaryIO]:
             yield file
     except FileNotFoundError as error:
         raise InvalidRequest(f"{name} is missing", advice=advice) from error
+    except WrongKey as error:
+        raise WrongKey(f"{name}: {error.what}", advice=error.advice) from error
     except InvalidRequest as error:
-        is_damage = "key" not in error.what
-        raise InvalidRequest(f"{name}: {error.what}", advice=advice if is_damage else error.advice) from error
+        raise InvalidRequest(f"{name}: {error.what}", advice=advice) from error
 
 
 def checked_segment(reading: Reading, name: PointName) -> tuple[Point, Header]:

@@ -11,17 +11,26 @@ class Clause(NamedTuple):
     """Selects the words with this `term`, and those whose spelling or term is `spelling`. Either can be None.
 
     With `is_prefix`, the latter only need to begin with `spelling`. No clause selects a stop word. A document matches
-    only if it has a word for each clause that `is_required`.
+    only if it has a word for each clause that `is_required`. The clause of a part of `e-mail` also selects what the
+    clause `joined`, that of `email`, selects.
     """
 
     term: str | None
     spelling: str | None = None
     is_required: bool = False
     is_prefix: bool = False
+    joined: "Clause | None" = None
+
+    @property
+    def alternatives(self) -> "tuple[Clause, ...]":
+        """The clauses without `joined` that together select the same words."""
+        return (self,) if self.joined is None else (self._replace(joined=None), self.joined)
 
     def score(self, found: Vocabulary) -> float:
         """Return the best score among the terms of the selected words, or 0 if the document has none."""
         own = 0.0 if self.term is None else found.scores.get(self.term, 0.0)
+        if self.joined is not None:
+            own = max(own, self.joined.score(found))
         if (typed := self.spelling) is None:
             return own
         fits = str.startswith if self.is_prefix else str.__eq__
@@ -40,7 +49,7 @@ class Clause(NamedTuple):
 
 
 def typed_clauses(text: str, language: str) -> list[Clause]:
-    """Return the clauses for what a user has typed into a search box. The last word is a prefix.
+    """Return the clauses of a typed text for an index that has only the words of `$text`. The last word is a prefix.
 
     Stop words are left out, unless one is still being typed or there is no other word. All clauses are required,
     except those beside other words that can stand for a stop word, which no index has: as its beginning, or as its

@@ -72,29 +72,36 @@ class TextFields:
 
 
 def vocabulary(texts: Iterable[Text]) -> Vocabulary:
-    """Find the words in the texts of a document. The score of a term is the sum over the texts, by their weights.
-
-    Each repetition within a text counts half as much as the one before.
-    """
+    """Find the words in the texts of a document. The score of a term is the sum of its `term_scores`."""
     scores: dict[str, float] = {}
     found: set[Word] = set()
     has_apostrophe = False
-    for content, language, weight in texts:
+    for text in texts:
         counts: dict[str, int] = {}
-        has_apostrophe = has_apostrophe or "'" in content
-        for word in words(content, language):
+        has_apostrophe = has_apostrophe or "'" in text.content
+        for word in words(text.content, text.language):
             found.add(word)
             if not word.is_stop_word:
                 counts[word.term] = counts.get(word.term, 0) + 1
-        total = sum(counts.values())
-        for term, count in each(counts.items()):
-            is_whole = len(content) == len(term) and content.encode().lower() == term.encode()
-            score = weight * (2 - 0.5 ** (count - 1)) * (0.5 * count / total + 0.5)
-            scores[term] = scores.get(term, 0.0) + (score * _WHOLE_TEXT_FACTOR if is_whole else score)
+        for term, score in term_scores(text, counts, sum(counts.values())):
+            scores[term] = scores.get(term, 0.0) + score
     if has_apostrophe:
         joined = [word for word in each(found) if "'" in word.spelling and not word.is_stop_word]
         found.update([Word(word.term, part, False) for word in each(joined) for part in each(parts_of(word.spelling))])
     return Vocabulary(scores, found)
+
+
+def term_scores(text: Text, counts: Mapping[str, int], length: int) -> Iterable[tuple[str, float]]:
+    """Return the score of each term of a text with `length` words. A repetition counts half as much as the last one."""
+    content, _, weight = text
+    by_count = {
+        count: weight * (2 - 0.5 ** (count - 1)) * (0.5 * count / max(length, count) + 0.5)
+        for count in set(counts.values())
+    }
+    scores = dict(zip(counts, map(by_count.__getitem__, counts.values()), strict=True))
+    if len(scores) == 1 and (whole := content.encode().lower().decode()) in scores:
+        scores[whole] *= _WHOLE_TEXT_FACTOR
+    return each(scores.items())
 
 
 def _language(name: object) -> str:

@@ -1,13 +1,15 @@
 """The operator `$text`, and its variant for a search box: which documents they find, and their scores."""
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from math import fsum
 from typing import Any, Final, NamedTuple
 
 from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, tick
+from zkv.documents.search.typed import TypedText
+from zkv.documents.search.vocabulary import line, search_vocabulary
 from zkv.documents.text.clauses import Clause, typed_clauses
 from zkv.documents.text.fields import Text, TextFields, Vocabulary, vocabulary
 from zkv.documents.text.languages import language_named
@@ -35,8 +37,12 @@ class TextSearch(dict[str, Any]):
     """The parsed operand of `$text`. It can test documents once the planner has called `use` with the text index.
 
     Every matching document has a word for one of the `clauses`, and for each required one. `adds_score` says that a
-    pipeline needs the score, so the documents must get the field `SCORE_FIELD`.
+    pipeline needs the score, so the documents must get the field `SCORE_FIELD`. `has_own_words` says that the clauses
+    select words of `zkv.documents.search`, and `reorders` that `closest_first` can change the order by score.
     """
+
+    has_own_words = False
+    reorders = False
 
     def __init__(self, operand: Mapping[str, Any]) -> None:
         super().__init__(operand)
@@ -46,8 +52,11 @@ class TextSearch(dict[str, Any]):
         self._fields: TextFields | None = None
         self._sensitivity = Sensitivity(self.get("$caseSensitive", False), self.get("$diacriticSensitive", False))
 
-    def use(self, fields: TextFields) -> None:
-        """Bind the search to the fields of a text index, and find its clauses, by default in the index's language."""
+    def use(self, fields: TextFields, *, has_own_words: bool = False) -> None:
+        """Bind the search to the fields of a text index, and find its clauses, by default in the index's language.
+
+        `has_own_words`: the index also has the words of a search box, which `$text` does not use.
+        """
         self._fields, self._scores = fields, {}
         self._read_text(language_named(self.get("$language", "")) or fields.language)
 
@@ -57,7 +66,7 @@ class TextSearch(dict[str, Any]):
 
     def selects_word_of(self, document: Mapping[str, Any]) -> bool:
         """Return whether any clause selects a word of the document."""
-        found = vocabulary(self._used().texts(document))
+        found = self._vocabulary(self._used().texts(document))
         return any(clause.score(found) for clause in each(self.clauses))
 
     def matches(self, document: Mapping[str, Any]) -> bool:
@@ -76,6 +85,17 @@ class TextSearch(dict[str, Any]):
         is_plain = not (any(self._sensitivity) or self._wanted.phrases or any(self._excluded))
         return [[clause] for clause in self.clauses] if is_plain else []
 
+    def distance(self, document: Mapping[str, Any]) -> int:
+        """Return how far a match is from having exactly the typed text. 0 is the least."""
+        return 0
+
+    def distance_of(self, line: str) -> int:
+        """Return the `distance` of the document with this `line`."""
+        return 0
+
+    def _vocabulary(self, texts: Iterable[Text]) -> Vocabulary:
+        return search_vocabulary(texts) if self.has_own_words else vocabulary(texts)
+
     def _read_text(self, language: str) -> None:
         self._wanted, self._excluded = _parse(self["$search"])
         wanted, excluded = " ".join(self._wanted.words), " ".join(self._excluded.words)
@@ -85,7 +105,7 @@ class TextSearch(dict[str, Any]):
 
     def _score_of_texts(self, texts: tuple[Text, ...]) -> float:
         if (score := self._scores.get(texts)) is None:
-            score = self._total(vocabulary(texts))
+            score = self._total(self._vocabulary(texts))
             if sum([len(text.content) + 1 for text in texts]) <= _REMEMBERED_CHARACTERS:
                 if len(self._scores) == _REMEMBERED_DOCUMENTS:
                     del self._scores[next(iter(self._scores))]
@@ -113,18 +133,42 @@ class TextSearch(dict[str, Any]):
 
 
 class _TypedSearch(TextSearch):
-    """The search for what a user has typed into a search box. It has no syntax, and requires all words."""
+    """The search for what a user has typed into a search box. It has no syntax, and requires all words.
+
+    It follows the rule of the index that it is bound to. With only the words of `$text`, that is `typed_clauses`.
+    """
+
+    _typed: TypedText | None = None
+
+    def use(self, fields: TextFields, *, has_own_words: bool = False) -> None:
+        """Bind the search to a text index, and read the text by the rule of that index."""
+        self._typed = TypedText(self["$search"], fields.language) if has_own_words else None
+        self.has_own_words, self.reorders = has_own_words, self._typed is not None and self._typed.reorders
+        super().use(fields)
 
     def matches(self, document: Mapping[str, Any]) -> bool:
         """Return whether the document has all words."""
-        return self.score(document) > 0
+        if not self.score(document):
+            return False
+        if self._typed is None or not self._typed.phrases:
+            return True
+        return all(map(line(self._used().texts(document), with_codes=False).__contains__, self._typed.phrases))
 
     def sufficient_clauses(self) -> list[list[Clause]]:
-        """List the one set of all clauses, unless there are none."""
-        return [self.clauses] if self.clauses else []
+        """List the one set of all clauses, unless there are none, or the order of a document's words decides too."""
+        return [self.clauses] if self.clauses and not (self._typed and self._typed.phrases) else []
+
+    def distance(self, document: Mapping[str, Any]) -> int:
+        """Return how far a match is from having exactly the typed text. 0 is the least."""
+        with_codes = self._typed is not None and bool(self._typed.codes)
+        return self.distance_of(line(self._used().texts(document), with_codes=with_codes))
+
+    def distance_of(self, line: str) -> int:
+        """Return the `distance` of the document with this `line`."""
+        return 0 if self._typed is None else self._typed.distance(line)
 
     def _read_text(self, language: str) -> None:
-        self.clauses = typed_clauses(self["$search"], language)
+        self.clauses = typed_clauses(self["$search"], language) if self._typed is None else self._typed.clauses
 
     def _total(self, found: Vocabulary) -> float:
         scores = [clause.score(found) for clause in self.clauses]
@@ -135,7 +179,7 @@ class _TypedSearch(TextSearch):
 
 
 def search_filter(text: object) -> dict[str, Any]:
-    """Return the filter for what a user has typed into a search box: see `typed_clauses`. Raises DocumentError."""
+    """Return the filter for what a user has typed into a search box. Raises DocumentError."""
     if not isinstance(text, str):
         raise DocumentError(f"the text of a search must be a str, not {type(text).__name__}", Code.TypeMismatch)
     if len(text) > limits.SEARCH_CHARACTERS_MAX:

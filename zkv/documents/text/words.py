@@ -31,7 +31,7 @@ _DIACRITICS: Final = (
 _TICK_WORDS: Final = 256
 _TICK_CHARACTERS: Final = 16 * 1024
 _CACHED_LENGTH: Final = 40  # of a word
-_STEMMED_LENGTH: Final = 1_000  # a longer word is its own stem: a stemmer cannot pause
+STEMMED_LENGTH: Final = 1_000  # a longer word is its own stem: a stemmer cannot pause
 
 
 class Sensitivity(NamedTuple):
@@ -66,7 +66,7 @@ def _bare_character(character: str) -> str:
 _LOWER: Final = Translation(_lower_character)
 _BARE: Final = Translation(_bare_character)
 # What people type for the letters that have no separate diacritic. `I` is left of a dotted one. Terms keep them all.
-_PLAIN: Final = str.maketrans({"ß": "ss", "æ": "ae", "œ": "oe", "ø": "o", "ł": "l", "đ": "d", "\u0131": "i", "I": "i"})
+PLAIN: Final = str.maketrans({"ß": "ss", "æ": "ae", "œ": "oe", "ø": "o", "ł": "l", "đ": "d", "\u0131": "i", "I": "i"})
 _TURKISH: Final = str.maketrans("I\u0130", "\u0131i")
 
 
@@ -143,13 +143,13 @@ def _stop_spellings(language: str, *, is_prefix: bool) -> frozenset[str]:
 
 
 def _spelling(lower: str) -> str:
-    return lower.translate(_BARE).translate(_PLAIN)
+    return lower.translate(_BARE).translate(PLAIN)
 
 
 def _word(word: str, language: str, sensitivity: Sensitivity) -> Word:
-    if len(word) > _STEMMED_LENGTH:
+    if len(word) > STEMMED_LENGTH:
         term = comparable(word, language, sensitivity)
-        return Word(term, term.translate(_PLAIN), False)
+        return Word(term, term.translate(PLAIN), False)
     lower = _lower(word, language)
     stem = stemmer(language)(word if sensitivity.case else lower)
     term = stem if sensitivity.diacritics else stem.translate(_BARE)

@@ -1,0 +1,86 @@
+"""Reads what a user has typed into a search box. It has no syntax, and a result needs all of its words."""
+
+from typing import Final
+
+from zkv.documents.meter import tick
+from zkv.documents.search.letters import folded, kinds
+from zkv.documents.search.table import DIGIT, JOINER, SEPARATOR, SIGN, UNSPACED
+from zkv.documents.search.vocabulary import sequences
+from zkv.documents.search.words import Placed, Run, is_contraction, is_possessive, is_stop_word, runs
+from zkv.documents.text.clauses import Clause
+
+_OPENING: Final = "\"'(\xa1\xbf\u201c\u201e\xab"  # the punctuation of a sentence is no part of a code
+_CLOSING: Final = "\"').,;:!?\u201c\u201d\xbb\u3001\u3002"
+_OF_CODES: Final = frozenset((DIGIT, JOINER, SEPARATOR, SIGN))
+_APART: Final = ("", SEPARATOR, JOINER, SIGN, UNSPACED)  # the kinds that continue no word
+
+
+class TypedText:
+    """The `clauses` of a typed text, and the tests that need the order of a document's words: see `line`.
+
+    The last word is a prefix, unless a sign or a space follows it. Emojis count only if there is no other word.
+
+    - `runs`: those that count.
+    - `phrases`: the `line` of a match has each of these. They stand for three or more letters without spaces.
+    - `codes`: what was typed with signs or digits, such as `c#` and `3.2.1`.
+    - `reorders`: two matches can have different values of `distance`.
+    """
+
+    def __init__(self, text: str, language: str) -> None:
+        found = list(runs(text, language))
+        self.runs = [run for run in found if run.parts] or found
+        self._language = language
+        self._unfinished = next(
+            (run.parts[-1] for run in found[-1:] if run.parts and run.parts[-1].end == len(text)), None
+        )
+        self.clauses = list(dict.fromkeys([clause for run in self.runs for clause in self.clauses_of(run)]))
+        self.phrases = [self._needles([run])[0] for run in self.runs if run.is_unspaced and len(run.parts) > 2]
+        pieces = [one.lstrip(_OPENING).rstrip(_CLOSING) for one in folded(text).split(" ")]
+        self.codes = sorted({one for one in pieces if not _OF_CODES.isdisjoint(kinds(one))})
+        self._side_by_side = self._needles(self.runs) if len(self.runs) > 1 else [""]
+        self.reorders = bool(self.runs) and (len(self.runs) > 1 or bool(self.codes))
+
+    def distance(self, line: str) -> int:
+        """Return 0 if a `line` has all codes exactly, and the words side by side. A missing code counts more."""
+        missing = sum([not _has_code(line, code) for code in self.codes])
+        return 2 * missing + (not any(map(line.__contains__, self._side_by_side)))
+
+    def clauses_of(self, run: Run) -> list[Clause]:
+        """Return the clauses of one of the `runs`. For each part of `e-mail`, the word `email` suffices too."""
+        if run.is_unspaced and not run.joined:
+            return [Clause(None, run.parts[0].word.spelling, is_required=True, is_prefix=True)]
+        if run.is_unspaced or not run.parts or is_contraction(run):
+            return [self._clause(one, is_exact=run.is_unspaced) for one in run.joined]
+        joined = self._clause(run.joined[-1]) if run.joined else None
+        parts = run.parts[:-1] if is_possessive(run, self._language) else run.parts
+        return [self._clause(one)._replace(joined=joined) for one in parts]
+
+    def _clause(self, placed: Placed, *, is_exact: bool = False) -> Clause:
+        word, is_prefix = placed.word, self._is_unfinished(placed)
+        if is_exact and not is_prefix:
+            return Clause(word.term, is_required=True)
+        return Clause(None if is_stop_word(word) else word.term, word.spelling, is_required=True, is_prefix=is_prefix)
+
+    def _is_unfinished(self, placed: Placed) -> bool:
+        return self._unfinished is not None and placed.end == self._unfinished.end
+
+    def _needles(self, some: list[Run]) -> list[str]:
+        end = "" if self._is_unfinished(some[-1].indexed[-1]) else " "
+        return [one + end for one in dict.fromkeys(sequences(some))]
+
+
+def _has_code(line: str, code: str) -> bool:
+    """Whether the line has the code, and not only as a part of a longer one, as `3.2` is of `3.2.1`."""
+    start = line.find(code, line.rindex("\t"))
+    while start >= 0:
+        tick()
+        end = start + len(code)
+        if _ends(code[-1], line[end : end + 2]) and _ends(code[0], line[start - 2 : start][::-1]):
+            return True
+        start = line.find(code, start + 1)
+    return False
+
+
+def _ends(edge: str, beyond: str) -> bool:
+    """Whether a code ends at the character `edge`, given the next two characters on that side."""
+    return kinds(edge) in _APART or kinds(beyond[1:] if beyond[:1] in ".-" else beyond[0]) in _APART

@@ -1,0 +1,130 @@
+"""What `search` knows of a document: its words with their scores, and their order. Stored entries depend on both.
+
+A score follows MongoDB's formula, with the length of the text as `$text` counts it. So both rules give most words the
+same score, and an index has one entry for both.
+"""
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
+from itertools import batched, chain
+from operator import itemgetter
+from typing import Final, NamedTuple
+
+from zkv.documents.meter import each, tick
+from zkv.documents.search.letters import folded
+from zkv.documents.search.words import STOP, Run, runs
+from zkv.documents.text import words as text_words
+from zkv.documents.text.fields import Text, Vocabulary, term_scores
+from zkv.documents.text.words import Word
+
+_STOP_WORD_FACTOR: Final = 1 / 32
+# No word of either rule goes across the other ASCII signs and spaces. So the pieces between them can be read alone.
+_PIECE: Final = re.compile(r"[^\t-\r -&(-,./:-@\[-^`{-~]+")
+_MAY_BE_CODE: Final = re.compile(r"(?<!\S)[a-z]*+[^\sa-z]\S*", re.ASCII)
+_TICK_CHARACTERS: Final = 16 * 1024
+_TICK_PIECES: Final = 1_024
+_CACHED_LENGTH: Final = 40  # of a piece
+_CACHED_PIECES: Final = 20_000  # for each language
+
+
+class _Piece(NamedTuple):
+    """What a few neighbouring characters add to their text. `terms` has each occurrence."""
+
+    terms: tuple[str, ...]
+    words: tuple[Word, ...]
+    length: int
+    sequences: tuple[str, str, str]
+
+
+class _Pieces(dict[str, _Piece]):
+    """Reads pieces of one language on demand, and remembers the short ones."""
+
+    def __init__(self, language: str) -> None:
+        self._language = language
+
+    def __missing__(self, piece: str) -> _Piece:
+        found = list(runs(piece, self._language))
+        terms: list[str] = []
+        words: set[Word] = set()
+        length = sum([not one.is_stop_word for one in text_words.words(piece, self._language)])
+        for run in each(found):
+            indexed = [one.word for one in each(run.indexed)]
+            words.update(indexed)
+            terms += [one.term for one in indexed] if run.is_unspaced else _counted(run)
+            length += len(run.joined) if run.is_unspaced else 0
+        result = _Piece(tuple(terms), tuple(words), length, sequences(found))
+        if len(piece) <= _CACHED_LENGTH:
+            if len(self) >= _CACHED_PIECES:
+                self.clear()
+            self[piece] = result
+        return result
+
+
+_pieces_of: Final = cache(_Pieces)
+
+
+def search_vocabulary(texts: Iterable[Text]) -> Vocabulary:
+    """Find the words in the texts of a document, and the scores of their terms. Stop words count, but little."""
+    scores: dict[str, float] = {}
+    found: set[Word] = set()
+    for text in texts:
+        counts: Counter[str] = Counter()
+        length = 0
+        for pieces in _batches(text):
+            terms, words, lengths, _ = zip(*pieces, strict=True)
+            counts.update(chain.from_iterable(terms))
+            found.update(*words)
+            length += sum(lengths)
+        for term, score in term_scores(text, counts, length):
+            scores[term] = scores.get(term, 0.0) + (score * _STOP_WORD_FACTOR if term[-1] == STOP else score)
+    return Vocabulary(scores, found)
+
+
+def line(texts: Iterable[Text], *, with_codes: bool = True) -> str:
+    """Return what decides how close a document is to any typed text, as one string for tests of substrings.
+
+    It has the `sequences` of each text, and after a tab, `with_codes`, the `folded` words that have signs or digits.
+    """
+    found: list[str] = []
+    codes: list[str] = []
+    for text in texts:
+        batches = [list(map("".join, zip(*map(itemgetter(3), some), strict=True))) for some in _batches(text)]
+        found += dict.fromkeys(map("".join, zip(*batches, strict=True)))
+        if with_codes:
+            codes += chain.from_iterable(_found(_MAY_BE_CODE, folded(text.content)))
+    return " \n".join([*found, "\t" + " ".join(codes)])
+
+
+def sequences(found: Sequence[Run]) -> tuple[str, str, str]:
+    """Return the words in their order, each after a space: as terms, as spellings, and with joined spellings."""
+    parts = [one.word for run in each(found) for one in run.parts]
+    wholes = [
+        one.word for run in each(found) for one in (run.parts if run.is_unspaced else run.indexed[-1:]) if run.parts
+    ]
+    return (
+        "".join([f" {one.term.removesuffix(STOP)}" for one in each(parts)]),
+        "".join([f" {one.spelling}" for one in each(parts)]),
+        "".join([f" {one.spelling}" for one in each(wholes)]),
+    )
+
+
+def _counted(run: Run) -> list[str]:
+    """List the terms of a run. A joined word with the term of a part, as `customers` for `customer's`, is no repeat."""
+    terms = [one.word.term for one in each(run.parts)]
+    return [*terms, *{one.word.term for one in each(run.joined)}.difference(terms)]
+
+
+def _batches(text: Text) -> Iterator[list[_Piece]]:
+    read = _pieces_of(text.language).__getitem__
+    return (list(map(read, some)) for some in _found(_PIECE, text.content) if some)
+
+
+def _found(pattern: re.Pattern[str], content: str) -> Iterator[Sequence[str]]:
+    """Yield the matches of the pattern in batches, with a tick before each."""
+    is_short = len(content) <= _TICK_CHARACTERS
+    matches = map(itemgetter(0), pattern.finditer(content))
+    for some in [pattern.findall(content)] if is_short else batched(matches, _TICK_PIECES, strict=False):
+        tick()
+        yield some

@@ -18,7 +18,7 @@ _APART: Final = ("", SEPARATOR, JOINER, SIGN, UNSPACED)  # the kinds that contin
 class TypedText:
     """The `clauses` of a typed text, and the tests that need the order of a document's words: see `line`.
 
-    The last word is a prefix, unless a sign or a space follows it. Emojis count only if there is no other word.
+    The last word is a prefix, unless a sign follows it. Emojis count only if there is no other word.
 
     - `runs`: those that count.
     - `phrases`: the `line` of a match has each of these. They stand for three or more letters without spaces.
@@ -30,9 +30,7 @@ class TypedText:
         found = list(runs(text, language))
         self.runs = [run for run in found if run.parts] or found
         self._language = language
-        self._unfinished = next(
-            (run.parts[-1] for run in found[-1:] if run.parts and run.parts[-1].end == len(text)), None
-        )
+        self._end = len(text.rstrip(" "))
         self.clauses = list(dict.fromkeys([clause for run in self.runs for clause in self.clauses_of(run)]))
         self.phrases = [self._needles([run])[0] for run in self.runs if run.is_unspaced and len(run.parts) > 2]
         pieces = [one.lstrip(_OPENING).rstrip(_CLOSING) for one in folded(text).split(" ")]
@@ -56,16 +54,13 @@ class TypedText:
         return [self._clause(one)._replace(joined=joined) for one in parts]
 
     def _clause(self, placed: Placed, *, is_exact: bool = False) -> Clause:
-        word, is_prefix = placed.word, self._is_unfinished(placed)
+        word, is_prefix = placed.word, placed.end == self._end
         if is_exact and not is_prefix:
             return Clause(word.term, is_required=True)
         return Clause(None if is_stop_word(word) else word.term, word.spelling, is_required=True, is_prefix=is_prefix)
 
-    def _is_unfinished(self, placed: Placed) -> bool:
-        return self._unfinished is not None and placed.end == self._unfinished.end
-
     def _needles(self, some: list[Run]) -> list[str]:
-        end = "" if self._is_unfinished(some[-1].indexed[-1]) else " "
+        end = "" if some[-1].indexed[-1].end == self._end else " "
         return [one + end for one in dict.fromkeys(sequences(some))]
 
 

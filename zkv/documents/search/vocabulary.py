@@ -94,15 +94,14 @@ def line(texts: Iterable[Text], *, with_codes: bool = True) -> str:
         found += dict.fromkeys(map("".join, zip(*batches, strict=True)))
         if with_codes:
             codes += chain.from_iterable(_found(_MAY_BE_CODE, folded(text.content)))
-    return " \n".join([*found, "\t" + " ".join(codes)])
+    return " \n".join([*found, "\t" + "\n".join(codes)])
 
 
 def sequences(found: Sequence[Run]) -> tuple[str, str, str]:
     """Return the words in their order, each after a space: as terms, as spellings, and with joined spellings."""
     parts = [one.word for run in each(found) for one in run.parts]
-    wholes = [
-        one.word for run in each(found) for one in (run.parts if run.is_unspaced else run.indexed[-1:]) if run.parts
-    ]
+    lettered = [run for run in each(found) if run.parts]
+    wholes = [one.word for run in each(lettered) for one in (run.parts if run.is_unspaced else run.indexed[-1:])]
     return (
         "".join([f" {one.term.removesuffix(STOP)}" for one in each(parts)]),
         "".join([f" {one.spelling}" for one in each(parts)]),

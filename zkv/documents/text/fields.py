@@ -99,8 +99,9 @@ def term_scores(text: Text, counts: Mapping[str, int], length: int) -> Iterable[
         for count in set(counts.values())
     }
     scores = dict(zip(counts, map(by_count.__getitem__, counts.values()), strict=True))
-    if len(scores) == 1 and (whole := content.encode().lower().decode()) in scores:
-        scores[whole] *= _WHOLE_TEXT_FACTOR
+    for term in counts if len(counts) == 1 else ():
+        if len(content) == len(term) and content.encode().lower() == term.encode():
+            scores[term] *= _WHOLE_TEXT_FACTOR
     return each(scores.items())
 
 

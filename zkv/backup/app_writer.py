@@ -19,7 +19,7 @@ from zkv.core.apps.tasks.inventory import stored_queues
 from zkv.core.apps.tenants import directory
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import apps, tasks, tenants, upkeep
-from zkv.core.formats.queues import pause_key_of
+from zkv.core.formats.queues import is_task_worker, pause_key_of
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.catalogue.name_rules import is_temporary
 from zkv.documents.store.catalogue.placements import searched_key
@@ -27,7 +27,7 @@ from zkv.documents.store.catalogue.view import View
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.operations import tenant_drops
 from zkv.documents.store.operations.collection_restores import SavedCatalogue, SavedCollection
-from zkv.errors import InvalidRequest, NoSuchTable, TableExists
+from zkv.errors import InvalidRequest, NoSuchTable, NotPossible, TableExists
 
 
 class SavedApp:
@@ -55,7 +55,7 @@ class SavedApp:
         for row in piece.rows if isinstance(piece, Rows) else ():
             if row.key.startswith(records) and row.key not in (records, searched_key(self._saved_name)):
                 self.placements[upkeep.app_key(self.name) + row.key.removeprefix(records)] = row.value
-        jobs = self.moved(piece, results=False)
+        jobs = with_keys(piece, partial(self._new_key, results=False))
         self.clocks += saved_clocks(table, jobs)
         self.pauses |= pauses_for(table, jobs, pauses_all=pauses_all or self.is_copy)
         for row in jobs.rows if isinstance(jobs, Rows) else ():
@@ -76,8 +76,11 @@ class SavedApp:
         return {Namespace(self.name, name.collection): catalogue.find(name) for name in names}
 
     def moved(self, piece: Content, *, results: bool) -> Content:
-        """Return the app's cached results in the piece, or else its other rows, with the keys of its new name."""
-        return with_keys(piece, partial(self._new_key, results=results))
+        """Return the app's cached results in the piece, or else its other rows, with the keys of its new name.
+
+        The rows of workers are left out: the app has no workers during its restore, and must not seem to have some.
+        """
+        return with_keys(piece, lambda key: None if is_task_worker(key) else self._new_key(key, results=results))
 
     def _new_key(self, key: bytes, *, results: bool) -> bytes | None:
         """Of the rows in partitions, only those of schedules belong to no tenant. No lease is restored."""
@@ -101,19 +104,38 @@ class AppWriter:
         self._store = documents.new_store()
 
     def present(self, *, replace: bool) -> list[str]:
-        """Name the apps of which the cluster has something already. Without `replace`, they raise TableExists."""
+        """Name the apps of which the cluster has something already. Without `replace`, they raise TableExists.
+
+        With it, an app that has workers raises NotPossible.
+        """
         there = [app for app in self._saved if self._names(app) or self._has_rows(app) or self._tenants(app)]
         found = [f"the app {app.name}" for app in there]
         if found and not replace:
             advice = "--replace replaces its collections, tenants, jobs and results, and --as gives another name"
             raise TableExists(f"the cluster has {found[0]} already", advice=advice)
+        for app in there:
+            self._require_no_workers(app)
         return found
+
+    def _require_no_workers(self, app: SavedApp) -> None:
+        workers = set()
+        for rows in [TaskRows(app.name, queue) for queue in documents.run(self._client.ask, stored_queues(app.name))]:
+            for key, _, value in documents.run(self._client.ask, rows.all_rows(rows.workers)):
+                worker = rows.decode(key, value, tasks.Worker)
+                workers.add(f"process {worker.pid} on {worker.host}")
+        if workers:
+            what = f"the app {app.name} cannot be replaced while its workers run: {', '.join(sorted(workers))}"
+            advice = "stop the app and its workers; a killed worker counts until its lease has expired"
+            raise NotPossible(what, advice=advice, effect="none")
 
     def clear(self, restored: Collection[Namespace], renew: Callable[[], None]) -> None:
         """Delete the apps' jobs, results and views, and the collections and tenants that no saved one will replace.
 
         It calls `renew` often, and keeps the leases in an app's own rows, which the restore of its tenants needs.
+        Raises NotPossible before it deletes anything if a worker has started during the restore.
         """
+        for app in self._saved:
+            self._require_no_workers(app)
         for app in self._saved:
             if self._client.get(upkeep.app_key(app.name), table=apps.TABLE) is not None:
                 self._clear_partitions(app, renew)

@@ -1,12 +1,17 @@
 """Tells from which cluster a backup is, and its time by that cluster's clock, whatever date this machine has."""
 
+from functools import partial
+
 from msgspec.structs import replace
 
 import zkv
+from zkv.backup.ageing import Ageing, saved_ms
 from zkv.backup.format import Header, Origin
 from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import run
 from zkv.core.apps.tasks.cluster_time import ClusterTime
+from zkv.errors import Unavailable
+from zkv.net.machine import now_ms
 
 
 class Origins:
@@ -21,3 +26,18 @@ class Origins:
         run(self._client.ask, self._time.compare_if_overdue())
         time_ms = self._time.now_ms() if self._time.is_known else 0
         return replace(header, origin=Origin(self._client.shard_map().cluster, time_ms))
+
+
+def ageing_by_clock_of(client: zkv.Client, header: Header) -> Ageing:
+    """Return what takes this backup's age from its TTLs. Raises Unavailable if the cluster's time is unknown."""
+    time = ClusterTime(surroundings())
+    try:
+        run(client.ask, time.read_ms())
+    except Unavailable as error:
+        raise Unavailable(error.what, advice="see `zkv health`, or restore the saved TTLs by --keep-ttls") from error
+    return Ageing(partial(_elapsed_ms, now_ms() - (time.now_ms() - saved_ms(header))))
+
+
+def _elapsed_ms(since_ms: int) -> int:
+    """All processes of a host share the monotonic clock, so another one can use the Ageing too."""
+    return now_ms() - since_ms

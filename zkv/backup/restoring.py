@@ -3,10 +3,12 @@
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from functools import partial
 from typing import Final, NamedTuple
 
 import zkv
 from zkv.backup import obstacles
+from zkv.backup.ageing import Ageing
 from zkv.backup.app_writer import AppWriter, SavedApp
 from zkv.backup.archives import Archive, FileArchive
 from zkv.backup.cached_results import RestoredResults
@@ -29,6 +31,7 @@ from zkv.backup.page_order import PageOrder
 from zkv.backup.queues import RestoredQueues, pauses_for, saved_clocks
 from zkv.backup.quotas import present_quotas, quotas_with_sizes, require_rights, restorable_quotas, restore_quotas
 from zkv.backup.row_writer import RowWriter
+from zkv.backup.saved_tasks import SavedTasks
 from zkv.backup.selection import Selection, tenant_in
 from zkv.backup.staging import StagedTables
 from zkv.backup.tables import create_table, raise_versions, require_nodes, restored_version_floor
@@ -76,6 +79,7 @@ class Checked(NamedTuple):
     `sizes` and `clocks` have, by that name, the size of each table and the clock rows of its queues. `source` is the
     path or URL of the backup. `collections` and `tenants` include those of `apps`. `ids` has the ids of the shared
     collections in a selected table `documents`, and `pauses` the keys of the rows that pause its queues.
+    `running_apps` names the selected apps, as the backup does, whose saved jobs or schedules are not paused in it.
     """
 
     header: Header
@@ -90,6 +94,7 @@ class Checked(NamedTuple):
     ids: set[bytes]
     pauses: set[bytes]
     tenants: list[ChosenTenant]
+    running_apps: set[str]
 
     @property
     def all_collections(self) -> list[SavedCollection]:
@@ -113,6 +118,7 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
     clocks: dict[str, list[ArchivedRow]] = {name: [] for name in sizes}
     ids: set[bytes] = set()
     pauses: set[bytes] = set()
+    tasks = SavedTasks()
     for piece in pieces:
         before, passed = passed, archive.tell()
         rows += rows_in(piece)
@@ -126,6 +132,8 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
             pauses |= pauses_for(tables[piece.table], piece, pauses_all=selection.pauses_tasks)
             if tables[piece.table].name == DOCUMENTS and tables[piece.table].delimiter and isinstance(piece, Rows):
                 ids.update(filter(None, [id_in(row.key, row.value) for row in piece.rows]))
+        if (apps or piece.table in tables) and header.tables[piece.table].name == DOCUMENTS:
+            tasks.add(piece)
         if (names or apps or selection.tenants) and header.tables[piece.table].name == DOCUMENTS:
             catalogue.add((row.key, row.value) for row in (piece.rows if isinstance(piece, Rows) else [piece.row]))
             for app in apps:
@@ -138,7 +146,10 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
     access = header.access if users else ArchivedAccess()
     quotas = selection.quotas_of(header)
     chosen = _single_tenants(selection, catalogue) + [tenant for app in apps for tenant in app.tenants]
-    return Checked(header, tables, collections, quotas, access, sizes, archive.name, clocks, apps, ids, pauses, chosen)
+    running = {name for name in tasks.running_apps if not apps or name in selection.apps}
+    return Checked(
+        header, tables, collections, quotas, access, sizes, archive.name, clocks, apps, ids, pauses, chosen, running
+    )
 
 
 def _single_tenants(selection: Selection, catalogue: SavedCatalogue) -> list[ChosenTenant]:
@@ -165,10 +176,13 @@ class Restore:
     fills only new and empty tables, or else raises NotPossible.
 
     `replaced` names the tables, apps, tenants and collections that will lose their rows. `skipped` names the tables
-    whose saved quotas will not be set.
+    whose saved quotas will not be set. Without an `ageing`, each row gets the TTL that the backup has.
     """
 
-    def __init__(self, client: zkv.Client, checked: Checked, timeout_s: float, *, replace: bool) -> None:
+    def __init__(
+        self, client: zkv.Client, checked: Checked, timeout_s: float, *, replace: bool, ageing: Ageing | None = None
+    ) -> None:
+        self.ageing = ageing or Ageing()
         self._client, self._checked, self._timeout_s, self._replace = client, checked, timeout_s, replace
         shard_map = client.shard_map()
         obstacles.require_finished(shard_map, checked.header)
@@ -321,7 +335,7 @@ class Restore:
         rows += self._write_apps(archive, writer, results=False)
         if not writer.stops:
             self._complete()
-        return rows + self._tenants.job_rows
+        return rows + self._tenants.job_rows - self.ageing.ended
 
     @property
     def held_tenants(self) -> list[Tenant]:
@@ -433,7 +447,7 @@ class Restore:
                     yield saved, self._collections.moved(piece)
                 if self._checked.tenants:
                     yield saved, self._tenants.moved(piece)
-                    self._tenants.write_jobs(piece)
+                    self._tenants.write_jobs(piece, partial(self.ageing.piece, saved))
 
     def _write_all(self, writer: RowWriter, table: str, rows: list[ArchivedRow]) -> None:
         for start in range(0, len(rows), _ROWS_AT_A_TIME):
@@ -455,6 +469,7 @@ class Restore:
         The rows of the catalogue of documents are added to `last`. The rows of large documents are added to `_large`,
         because the pieces of their values must be stored first. Rows that describe gateways are not restored.
         """
+        piece = self.ageing.piece(table, piece)  # after `PageOrder`, which must divide each read in the same way
         if table.name == DOCUMENTS and DOCUMENTS not in writer.staged_names:
             self._results.add(piece)
         if isinstance(piece, LargePart):

@@ -23,7 +23,8 @@ class Selection(NamedTuple):
     """What the user has chosen to restore, by `--table`, `--collection`, `--app`, `--tenant` and `--as`.
 
     If nothing is named, the whole backup is selected. `new_name` is allowed only with a single table, collection, app
-    or tenant, which it renames. With `pauses_tasks`, the restored queues of tasks are paused.
+    or tenant, which it renames. With `pauses_tasks`, the restored queues of tasks are paused. With
+    `runs_tasks`, they run even in another cluster than the saved one.
     """
 
     tables: Sequence[str] = ()
@@ -32,11 +33,18 @@ class Selection(NamedTuple):
     apps: Sequence[str] = ()
     pauses_tasks: bool = False
     tenants: Sequence[str] = ()
+    runs_tasks: bool = False
 
     @property
     def is_all(self) -> bool:
         """Whether the whole backup is selected, because nothing is named."""
         return not (self.tables or self.collections or self.apps or self.tenants)
+
+    @property
+    def is_copy(self) -> bool:
+        """Whether the one selected part gets another name than it has."""
+        names = (*self.tables, *self.collections, *self.apps, *[tenant_in(one)[1] for one in self.tenants])
+        return self.new_name not in (None, *names)
 
     def check(self) -> None:
         """Raise InvalidRequest if the options contradict each other, or if the new name of a table is not allowed."""
@@ -48,10 +56,16 @@ class Selection(NamedTuple):
             advice = "give one --table, --collection, --app or --tenant"
             raise InvalidRequest("--as is the new name of one table", advice=advice)
         self._check_tenants()
-        if self.pauses_tasks and not (self.is_all or self.apps or self.tenants or DOCUMENTS in self.tables):
+        has_apps = self.is_all or self.apps or DOCUMENTS in self.tables
+        if self.pauses_tasks and not (has_apps or self.tenants):
             raise InvalidRequest(
                 "--pause-tasks pauses only restored queues", advice="add --app, or use `zkv queues pause`"
             )
+        if self.runs_tasks and self.pauses_tasks:
+            raise InvalidRequest("--run-tasks contradicts --pause-tasks", advice="give one of them")
+        if self.runs_tasks and (self.tenants or self.is_copy or not has_apps):
+            advice = "leave it out; a copy runs its jobs after `zkv queues resume` or `zkv tenants release-jobs`"
+            raise InvalidRequest("--run-tasks is only for whole apps under their own names", advice=advice)
         for name in self.apps:
             require_app_name(name)
             require_app_name(name if self.new_name is None else self.new_name)

@@ -4,18 +4,20 @@ The snapshot has only the shards of the tenant's partition. The rows keep their 
 as any other that has the tenant. It lacks what such a restore does not use: cached results, history and garbage.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Rows, TenantHeader
 from zkv.backup.saving import read_parts
+from zkv.core.apps.memoize.sources import read_rows
 from zkv.core.apps.tasks import tenant_jobs
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.read_views.ranges import Pages, Snapshot, StoredRow, first_bytes, take_snapshot
-from zkv.core.client.steps import Steps
+from zkv.core.client.steps import Steps, result_of
 from zkv.core.client.transactions.reads import ReadValue
 from zkv.core.formats import apps, tasks
 from zkv.core.formats.queues import DELIMITER
+from zkv.core.shard.key_layout import unpack_row_with_ttl
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.core.shardmap.messages import Partitioner
 from zkv.documents.store.catalogue.catalogue import name_in
@@ -51,13 +53,15 @@ def _save(snapshot: Snapshot, tenant: Tenant, write: Write) -> Steps[None]:
         raise tenant.missing()
     found = tenant.found_in(ReadValue(first_bytes(row[1]), row[0]))
     yield from _write([(tenant.key, *row)], write)
+    jobs = snapshot.pages(apps.queues_prefix(tenant.partition))  # first, because their TTLs run on
+    while page := (yield from jobs.next()):
+        own = [row for row in page if tenant_jobs.owner_of(row[0]) == found.record.id]
+        yield from _write(own, write, (yield from _ttls_ms([key for key, _, _ in own if tenant_jobs.has_ttl(key)])))
     for key, version, value in (yield from snapshot.pages(name_key(tenant.database, "")).all()):
         collection = decode_name_row(name_in(name_in_key(key)), value, version)
         if not is_temporary(collection.namespace):
             yield from _write([(key, version, value)], write)
             yield from _copy(snapshot.pages(collection.id), lambda key: not is_history(key), write)
-    jobs = snapshot.pages(apps.queues_prefix(tenant.partition))
-    yield from _copy(jobs, lambda key: tenant_jobs.owner_of(key) == found.record.id, write)
     write(Rows(0, (ArchivedRow(tasks.last_tick_key(tenant.partition, _NO_TASK), b"", 0, 0),)))
     yield from _copy(snapshot.pages(apps.app_prefix(tenant.partition) + apps.LAST_TICK), lambda _: True, write)
 
@@ -67,9 +71,15 @@ def _copy(pages: Pages, is_wanted: Callable[[bytes], bool], write: Write) -> Ste
         yield from _write([row for row in page if is_wanted(row[0])], write)
 
 
-def _write(rows: Sequence[StoredRow], write: Write) -> Steps[None]:
-    if small := [ArchivedRow(key, value, version, 0) for key, version, value in rows if isinstance(value, bytes)]:
-        write(Rows(0, tuple(small)))
+def _ttls_ms(keys: list[bytes]) -> Steps[dict[bytes, int]]:
+    """Read the present TTLs, because a range of a snapshot has none. A row that has ended since then gets the least."""
+    stored = (yield from result_of(read_rows(apps.TABLE, keys))) if keys else {}
+    return {key: (row and unpack_row_with_ttl(row)[1]) or 1 for key, row in stored.items()}
+
+
+def _write(rows: Sequence[StoredRow], write: Write, ttls_ms: Mapping[bytes, int] = {}) -> Steps[None]:
+    if small := [(key, value, version, ttls_ms.get(key, 0)) for key, version, value in rows if type(value) is bytes]:
+        write(Rows(0, tuple([ArchivedRow(*row) for row in small])))
     for key, version, value in rows:
         if isinstance(value, LargeValue):
-            yield from read_parts(0, apps.TABLE, ArchivedRow(key, b"", version, 0), value, write)
+            yield from read_parts(0, apps.TABLE, ArchivedRow(key, b"", version, ttls_ms.get(key, 0)), value, write)

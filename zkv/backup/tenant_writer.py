@@ -1,12 +1,12 @@
 """Restores tenants, for `zkv restore --tenant` and as parts of `--app`."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import NamedTuple
 
 import zkv
-from zkv.backup.format import Content, LargePart, with_keys
+from zkv.backup.format import Content, LargePart, rows_in, with_keys
 from zkv.client.documents import blocking as documents
 from zkv.client.queues.blocking import surroundings
 from zkv.core.apps.tasks import tenant_jobs
@@ -86,17 +86,22 @@ class TenantWriter:
         found = self._left.get(tenants.data_prefix_of(key))
         return None if found is None else found[1].new_key(key, with_results=found[0].is_with_app)
 
-    def write_jobs(self, piece: Content) -> None:
-        """Write the rows of the tenants' jobs in a piece, and count them in `job_rows`."""
+    def write_jobs(self, piece: Content, aged: Callable[[Content], Content]) -> None:
+        """Count the rows of the tenants' jobs in a piece in `job_rows`, and write what `aged` leaves of them."""
+        piece = with_keys(piece, lambda key: key if self._prefix_of_job(key) in self._left else None)
+        self.job_rows += rows_in(piece)
+        piece = aged(piece)
         by_tenant: dict[bytes, list[tuple[bytes, bytes, int]]] = {}
         for row in [piece.row] if isinstance(piece, LargePart) else piece.rows:
-            if apps.kind_of(row.key) == apps.QUEUE and (partition := apps.partition_of(row.key)):
-                prefix = tenants.data_prefix(partition, tenant_jobs.owner_of(row.key))
-                if prefix in self._left and (value := self._whole(piece, row.value)) is not None:
-                    by_tenant.setdefault(prefix, []).append((row.key, value, row.ttl_ms))
+            if (value := self._whole(piece, row.value)) is not None:
+                by_tenant.setdefault(self._prefix_of_job(row.key), []).append((row.key, value, row.ttl_ms))
         for prefix, rows in by_tenant.items():
             self._run(self._left[prefix][1].write_jobs(rows))
-            self.job_rows += len(rows)
+
+    @staticmethod
+    def _prefix_of_job(key: bytes) -> bytes:
+        partition = apps.kind_of(key) == apps.QUEUE and apps.partition_of(key)
+        return tenants.data_prefix(partition, tenant_jobs.owner_of(key)) if partition else b""
 
     def _whole(self, piece: Content, value: bytes) -> bytes | None:
         """Return the value of a row, or None if further parts of it follow."""

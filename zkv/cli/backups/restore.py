@@ -12,21 +12,23 @@ from zkv.backup.encryption import load_keys
 from zkv.backup.interruptions import interrupted_when
 from zkv.backup.locations import Location
 from zkv.backup.names import named
+from zkv.backup.origins import ageing_by_clock_of
 from zkv.backup.owners.duties import after_restore
 from zkv.backup.owners.marks import cluster_name
 from zkv.backup.restoring import Checked, Restore, check
 from zkv.backup.row_writer import RowWriter
+from zkv.backup.saved_tasks import require_own_cluster
 from zkv.backup.selection import Selection
 from zkv.backup.tuned_settings import restore_settings
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
+from zkv.cli.backups.restore_output import note_held_jobs, print_plan, print_result
 from zkv.cli.backups.sources import ClusterOption, Source, SourceArgument, ToOption
 from zkv.cli.file_progress import progress
 from zkv.cli.interrupts import InterruptFlag
-from zkv.cli.render import is_terminal, note, print_json
+from zkv.cli.render import is_terminal, note
 from zkv.client.callback_client import CallbackClient
 from zkv.client.loading import LoadingClient
-from zkv.core.formats.apps import partition_of
 from zkv.core.formats.tenant_spellings import portable_in_tenant
 from zkv.errors import OutOfDiskSpace
 from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, tune_malloc
@@ -59,6 +61,16 @@ def restore(
     pause_tasks: Annotated[
         bool, typer.Option("--pause-tasks", help="Leave the restored queues of tasks paused, so that no job runs.")
     ] = False,
+    run_tasks: Annotated[
+        bool,
+        typer.Option("--run-tasks", help="Run another cluster's jobs and schedules, as after a loss."),
+    ] = False,
+    keep_ttls: Annotated[
+        bool, typer.Option("--keep-ttls", help="Give rows their saved TTLs, without subtracting the backup's age.")
+    ] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Check the backup and the cluster, show what would be replaced, and stop.")
+    ] = False,
     settings: Annotated[bool, typer.Option("--settings", help="Also restore the settings of `zkv tune`.")] = False,
     yes: o.YesOption = False,
     users: b.UsersOption = None,
@@ -72,15 +84,17 @@ def restore(
     The whole backup is checked first. The cluster may serve other tables meanwhile. Tables that exist and have rows are
     refused without --replace, which asks on a terminal. It keeps the old rows until the new ones are complete. After an
     interruption, repeat the command with --replace. A location with points after its last full backup needs --to.
+    Another cluster's jobs and schedules need --run-tasks or --pause-tasks.
 
     Example: zkv restore monday.zkv
+    Example: zkv restore backups/ --to "10m ago" --replace --dry-run
     Example: zkv restore backups/ --to latest --table orders --as old-orders
     Example: zkv restore backups/ --tenant billing/acme --to 14:05 --as acme-before
     Example (from a tenant): zkv restore monday.zkv --collection billing.invoices --tenant acme --as old.invoices
     """
     if new_name is not None and collection and tenant and len(collection) == len(tenant) == 1:
         collection, tenant = [portable_in_tenant(collection[0], tenant[0])], None
-    selection = Selection(table or (), collection or (), new_name, app or (), pause_tasks, tenant or ())
+    selection = Selection(table or (), collection or (), new_name, app or (), pause_tasks, tenant or (), run_tasks)
     selection.check()
     tune_malloc(SERVER_MMAP_THRESHOLD_BYTES)  # so that each piece reuses the memory of the last
     source = Source(path, load_keys(encryption_key), cluster)
@@ -100,6 +114,8 @@ def restore(
             as_json=as_json,
             adopted=source.location if is_whole else None,
             settings=settings,
+            keeps_ttls=keep_ttls,
+            is_dry=dry_run,
         )
 
 
@@ -115,6 +131,8 @@ def restore_archive(
     as_json: bool,
     adopted: Location | None = None,
     settings: bool = False,
+    keeps_ttls: bool = False,
+    is_dry: bool = False,
 ) -> None:
     """Verify an open backup, restore its selected parts into the cluster at `address`, and print a summary.
 
@@ -126,12 +144,18 @@ def restore_archive(
     interruption = InterruptFlag()
     with LoadingClient(address, timeout_s, lambda: interruption.is_set) as client:
         cluster = cluster_name(client.shard_map().cluster)
-        job = Restore(client, checked, timeout_s, replace=replace)
+        if not (selection.is_copy or selection.pauses_tasks or selection.runs_tasks):
+            require_own_cluster(checked.running_apps, checked.header, client.shard_map().cluster)
+        ageing = None if keeps_ttls or selection.is_copy else ageing_by_clock_of(client, checked.header)
+        job = Restore(client, checked, timeout_s, replace=replace, ageing=ageing)
         for name in job.skipped:
             note(f"zkv: the quota of {name} is not restored: the table has rows, and is not in the backup")
         for saved in [one.collection for one in checked.all_collections]:
             for name in [index.name for index in saved.indexes if not index.is_ready]:
                 note(f"zkv: the index {name} of {saved.namespace} is not restored: it was still being built")
+        if is_dry:
+            print_plan(archive.name, checked, job.replaced, as_json=as_json)
+            return
         if replace and not yes:
             _confirm(job, checked)
         if settings:  # before the users, whose restore can take away this client's rights
@@ -140,26 +164,10 @@ def restore_archive(
         job.restore_users()
         with job.running():
             rows = _write(job, archive, address, timeout_s, interruption)
-    pauses = checked.pauses.union(*[app.pauses for app in checked.apps if not app.is_copy])
-    if paused := len([key for key in pauses if not partition_of(key)]):  # partitions have copies
-        note(f"zkv: paused queues of tasks: {paused}; `zkv queues --table documents` lists them")
-    for name in [app.name for app in checked.apps if app.is_copy]:
-        note(f"zkv: the app {name} runs no jobs and schedules until `zkv queues resume QUEUE --app {name}`")
-    for one in job.held_tenants:
-        note(f"zkv: the tenant {one.name!r} of app {one.app} runs no jobs until `zkv tenants release-jobs`")
-    for name in [one.name for one in checked.tenants if one.name != one.saved.name]:
-        note(f"zkv: until then, reports over all tenants and iteration over `app.tenants` leave out {name!r}")
+    note_held_jobs(checked, job.held_tenants)
     if adopted is not None:
         after_restore(adopted, cluster, note)
-    tables, names = [one.name for one in checked.tables.values()], [user.name for user in checked.access.users]
-    collections, apps = [*map(str, checked.collections)], [app.name for app in checked.apps]
-    tenants = [f"{one.app}/{one.name}" for one in checked.tenants]
-    if as_json:
-        parts = {"collections": collections, "apps": apps, "tenants": tenants}
-        also = {kind: some for kind, some in parts.items() if some}
-        print_json({"file": archive.name, "tables": tables, "rows": rows, "users": names, **also})
-    else:
-        note(f"{b.summary(rows, tables, names, collections, apps, tenants)} restored")
+    print_result(archive.name, checked, rows, job.ageing.ended, as_json=as_json)
 
 
 def _confirm(job: Restore, checked: Checked) -> None:

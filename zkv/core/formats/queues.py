@@ -59,6 +59,9 @@ _IN_SECTION: Final = _after_name(*SECTIONS, tasks.SUBQUEUES, tasks.WAKEUP)
 _BOOKKEEPING: Final = _after_name(CLOCK, VERSION, WAITERS, _WAITER, HELD + _ID + LEASE)
 _OF_TASKS: Final = rb"[^/]+\.%b[^/]+/\." % tasks.QUEUE_PREFIX.encode()
 _TASK_BOOKKEEPING: Final = re.compile(_OF_TASKS + b"(?:%b)" % b"|".join((*tasks.BOOKKEEPING, TIMED)))
+_TASK_WORK: Final = re.compile(_OF_TASKS + b"(?:%b)" % b"|".join((HELD, READY, TIMED, tasks.SUBQUEUES, tasks.CRON)))
+_TASK_TIMES: Final = re.compile(_OF_TASKS + b"(?:%b|%b%b$)" % (tasks.WINDOW, tasks.WHEN, _ID))
+_TASK_WORKER: Final = re.compile(_OF_TASKS + tasks.WORKER)
 _EXEMPT_ID: Final = tasks.EXEMPT_ID.encode()
 _EXEMPT_RECORD: Final = re.compile(_TASK_ID + _EXEMPT_ID)  # after the first byte
 # The body of an exempt job, and the row of a last tick.
@@ -106,6 +109,21 @@ def is_in_section(key: bytes) -> bool:
 def is_task_bookkeeping(key: bytes) -> bool:
     """Whether the key is that of a count, a wakeup, a timer or another row by which a queue of tasks finds its jobs."""
     return _TASK_BOOKKEEPING.match(key) is not None
+
+
+def is_work_of_tasks(key: bytes, value: bytes) -> bool:
+    """Whether the row is a schedule, the record of a task's job that is no dead letter, or the pause of their queue."""
+    return _TASK_WORK.match(key) is not None and value != b""
+
+
+def is_task_worker(key: bytes) -> bool:
+    """Whether the key is that of a worker's row."""
+    return _TASK_WORKER.match(key) is not None
+
+
+def follows_queue_time(key: bytes, value: bytes) -> bool:
+    """Whether the row's TTL goes with the time of a queue: its clock, a delayed job's hint, or a rate's window."""
+    return (not value and key.removeprefix(prefix_of(key)) == CLOCK) or _TASK_TIMES.match(key) is not None
 
 
 class QueueLayout(Layout):

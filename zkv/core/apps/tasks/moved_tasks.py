@@ -4,6 +4,8 @@ The rows of a job are in its queue. So the first job of a task with such an id m
 of the task in the other queues. If there are any, each of these queues gets a row that names them all.
 """
 
+from contextlib import suppress
+
 from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.apps.tasks.inventory import stored_queues
 from zkv.core.client import operations as ops
@@ -12,6 +14,7 @@ from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import tasks
 from zkv.core.shard.atomic_batch import ANY_VERSION, CheckVersion
 from zkv.core.shard.commands import Put
+from zkv.errors import Conflict
 
 
 def never_moved(rows: TaskRows, tag: str) -> list[CheckVersion]:
@@ -38,6 +41,15 @@ def current_id(rows: TaskRows, job_id: str) -> Steps[str]:
     uses = _uses(rows, job_id, _queues_in(rows, moved))
     found = yield from result_of(ops.mget(uses, table=rows.table))
     return next((uses[key] for key in uses if found[key] is not None), job_id)
+
+
+def mark_queue(rows: TaskRows, tag: str) -> Steps[None]:
+    """Let the task's other queues find the ids that a restore copies into this one."""
+    while (yield ops.get(rows.key(tasks.IDS, tag), table=rows.table)) is None:
+        transaction = TransactionBuffer()
+        yield from _mark(transaction, rows, tag)
+        with suppress(Conflict):
+            yield from transaction.run_commit()
 
 
 def _mark(transaction: TransactionBuffer, rows: TaskRows, tag: str) -> Steps[list[str]]:

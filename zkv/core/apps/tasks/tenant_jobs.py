@@ -16,6 +16,7 @@ from zkv.core.apps.queues.settings import Surroundings
 from zkv.core.apps.queues.task_rows import FRONT, TaskRows
 from zkv.core.apps.tasks.follow_ups import next_record
 from zkv.core.apps.tasks.inventory import stored_queues
+from zkv.core.apps.tasks.moved_tasks import mark_queue
 from zkv.core.apps.tasks.pauses import open_to_tenants
 from zkv.core.apps.tenants.tenant import KnownTenants, Tenant
 from zkv.core.client import operations as ops
@@ -47,6 +48,11 @@ def owner_of(key: bytes) -> str:
     """The ID of the tenant that has this row of a partition's queues, or "" if it belongs to none."""
     found = _OWNER.match(key, len(queues.prefix_of(key))) if apps.kind_of(key) == apps.QUEUE else None
     return "" if found is None else (found[1] or found[2]).decode()
+
+
+def has_ttl(key: bytes) -> bool:
+    """Whether a copy of this row of a queue needs its TTL. Above all, the result of a job keeps its id in use."""
+    return key.startswith((tasks.VALUE, tasks.CANCELLED, tasks.WINDOW), len(queues.prefix_of(key)))
 
 
 def delete_jobs(partition: str, tenant_id: str) -> Steps[int]:
@@ -103,6 +109,9 @@ def write_copies(
     for queue, of_queue in by_queue.items():
         yield from open_to_tenants(TaskRows(app, queue))
         rows = TaskRows(app, queue, tenants.partition_of(app, name))
+        finished = [key for key, _, _ in of_queue if key.startswith(tasks.VALUE, len(queues.prefix_of(key)))]
+        for tag in sorted({key[-tasks.TAG_DIGITS :].decode() for key in finished}):
+            yield from mark_queue(rows, tag)
         times_ms = (yield from rows.now_ms()), around.wall_ms()
         copy = partial(_copy, rows, name, tenant_id, (*times_ms, saved_ms))
         batches = [rows.batch(*writes) for row in of_queue if (writes := copy(*row))]

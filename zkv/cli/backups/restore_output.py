@@ -1,0 +1,58 @@
+"""What `zkv restore` prints at its end, or in place of the restore with `--dry-run`."""
+
+from collections.abc import Sequence
+
+from zkv.backup.points.timeline import shown_time
+from zkv.backup.restoring import Checked
+from zkv.cli.backups import backup_options as b
+from zkv.cli.render import note, print_json
+from zkv.core.apps.tenants.tenant import Tenant
+from zkv.core.formats.apps import partition_of
+
+
+def note_held_jobs(checked: Checked, held_tenants: Sequence[Tenant]) -> None:
+    """Say which restored jobs do not run, and what lets them."""
+    pauses = checked.pauses.union(*[app.pauses for app in checked.apps if not app.is_copy])
+    if paused := len([key for key in pauses if not partition_of(key)]):  # partitions have copies
+        note(f"zkv: paused queues of tasks: {paused}; `zkv queues --table documents` lists them")
+    for name in [app.name for app in checked.apps if app.is_copy]:
+        note(f"zkv: the app {name} runs no jobs and schedules until `zkv queues resume QUEUE --app {name}`")
+    for one in held_tenants:
+        note(f"zkv: the tenant {one.name!r} of app {one.app} runs no jobs until `zkv tenants release-jobs`")
+    for name in [one.name for one in checked.tenants if one.name != one.saved.name]:
+        note(f"zkv: until then, reports over all tenants and iteration over `app.tenants` leave out {name!r}")
+
+
+def print_result(source: str, checked: Checked, rows: int, ended: int, *, as_json: bool) -> None:
+    """Print the summary of a restore that has written `rows`, and has left out `ended` rows for their TTLs."""
+    if ended:
+        note(f"zkv: {b.counted(ended, 'row')} left out, whose TTL has ended since the backup")
+    names = _names(checked)
+    if as_json:
+        print_json({"file": source, "rows": rows, **names, **({"ended": ended} if ended else {})})
+    else:
+        note(f"{b.summary(rows, **names)} restored")
+
+
+def print_plan(source: str, checked: Checked, replaced: Sequence[str], *, as_json: bool) -> None:
+    """Print what a restore would write, and what would lose its rows."""
+    saved, names = shown_time(checked.header.created_s * 1_000), _names(checked)
+    if as_json:
+        print_json({"file": source, "saved": saved, **names, "replaced": list(replaced)})
+        return
+    note(f"{source} was saved at {saved}, and is intact")
+    for kind in filter(names.get, names):
+        note(f"would restore {kind}: {', '.join(names[kind])}")
+    if replaced:
+        note(f"would replace all rows of: {', '.join(replaced)}")
+    note("nothing was changed")
+
+
+def _names(checked: Checked) -> dict[str, list[str]]:
+    parts = {
+        "collections": [*map(str, checked.collections)],
+        "apps": [app.name for app in checked.apps],
+        "tenants": [f"{one.app}/{one.name}" for one in checked.tenants],
+    }
+    tables, users = [one.name for one in checked.tables.values()], [user.name for user in checked.access.users]
+    return {"tables": tables, "users": users, **{kind: some for kind, some in parts.items() if some}}

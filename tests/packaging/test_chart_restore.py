@@ -82,7 +82,7 @@ def restore(cluster: Kubernetes) -> None:
     assert ("CronJob", BACKUP) not in manifests
     pod = cluster.pods[BACKUP] = Pod(cluster, BACKUP, manifests["Deployment", BACKUP]["spec"]["template"])
     pod.process = pod.start(pod.container)
-    assert cluster.execute(BACKUP, "zkv", "restore", TARGET, "--replace") == 0
+    assert cluster.execute(BACKUP, "zkv", "restore", TARGET, "--replace", "--run-tasks") == 0
     assert pod.process.poll() is None
     pod.delete()
 

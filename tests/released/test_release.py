@@ -45,6 +45,7 @@ ARCHIVES = {
     9: "format9-5b7480b1.tar.xz",
     10: "format10-090f6fba.tar.xz",
 }
+AS_SAVED = ("--run-tasks", "--keep-ttls")  # the archives grow older
 SOURCES = ["directories", "backup", "point", "tenant"]
 # This release removes these on purpose. The changelog names the last word of each.
 REMOVED: list[str] = []
@@ -128,7 +129,7 @@ def test_backup_of_a_release_is_restored_whole(
     expected = json.loads((tmp_path / "expected.json").read_text())
     monkeypatch.chdir(tmp_path)
     with Cluster(nodes=1, secure=True) as cluster:
-        command(cluster, "restore", *arguments)
+        command(cluster, "restore", *arguments, *AS_SAVED)
         with connected(cluster) as clients:
             assert describe(cluster, clients, data_format) == expected["found"]
 
@@ -183,12 +184,12 @@ def test_backup_of_format_8_is_restored_whole(tmp_path: Path, monkeypatch: pytes
     monkeypatch.chdir(tmp_path)
     with Cluster(nodes=1, secure=True) as cluster:
         if source == "encrypted":
-            restore = ("restore", "location/", "--encryption-key", "backup.key", "--settings")
+            restore = ("restore", "location/", "--encryption-key", "backup.key", "--settings", *AS_SAVED)
             with pytest.raises(AssertionError, match="--cluster"):  # the location has backups of two clusters
                 command(cluster, *restore)
             command(cluster, *restore, "--cluster", owner)
         else:
-            command(cluster, "restore", "points/", "--to", "latest", "--settings")
+            command(cluster, "restore", "points/", "--to", "latest", "--settings", *AS_SAVED)
         assert (TUNED | {"history_bytes": stored_library.HISTORY}).items() <= shown(cluster, "tune").items()
         with connected(cluster) as clients:
             assert stored_library.describe(cluster, clients) == expected["found"] | stored_library.CHANGED
@@ -198,9 +199,9 @@ def test_backup_of_format_8_is_restored_whole(tmp_path: Path, monkeypatch: pytes
 def cluster_from(source: str, home: Path, app: str) -> Iterator[Cluster]:
     """Start a cluster with the data of an extracted archive of tenants, from one of SOURCES."""
     restores = {
-        "backup": [f"{home}/location/"],
-        "point": [f"{home}/points/", "--to", "latest"],
-        "tenant": [f"{home}/acme.zkv", "--tenant", f"{app}/acme"],
+        "backup": [f"{home}/location/", *AS_SAVED],
+        "point": [f"{home}/points/", "--to", "latest", *AS_SAVED],
+        "tenant": [f"{home}/acme.zkv", "--tenant", f"{app}/acme", "--keep-ttls"],
     }
     with Cluster(nodes=1) if source in restores else Cluster(nodes=3, data=home / "data") as cluster:
         if source in restores:

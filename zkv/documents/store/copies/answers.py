@@ -8,8 +8,8 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from heapq import nlargest, nsmallest
-from itertools import compress, filterfalse, islice, pairwise, repeat, takewhile
-from math import fsum
+from itertools import compress, filterfalse, islice, pairwise, takewhile
+from math import fsum, inf
 from operator import itemgetter, neg
 from typing import Any, Final
 
@@ -23,7 +23,6 @@ from zkv.documents.store.copies.columns import UNUSUAL, Column, Definition, each
 from zkv.documents.store.copies.question import Declined, Question
 from zkv.documents.store.copies.selections import Selected
 from zkv.documents.store.copies.table import Table
-from zkv.documents.store.indexes.ranked_text import SCORE_BYTES
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.exact_bson import exact_documents
@@ -33,7 +32,7 @@ from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.store.reading.ties import with_ties
 from zkv.documents.text.scores import orders_ties_by_id, sorts_by_score, uses_score
 from zkv.documents.values import sort_key
-from zkv.documents.values.keys import decoded_double, encode_key
+from zkv.documents.values.keys import encode_key
 
 UNUSUAL_MAX = 64  # documents; with more, an index on the nodes can be faster than their conversion
 SORTED_MAX = 256  # matches; with more and without a column, a sorted index on the nodes is faster
@@ -185,8 +184,8 @@ class Answers:
         """Return the first matches after the query's position, and whether two of them are equal in its sort."""
         query = self._query
         if self._is_by_score:
-            is_ranked = sorts_by_score(query.sort) and orders_ties_by_id(query.sort, is_by_bytes=False)
-            return (self._best(wanted), False) if is_ranked else self._sorted(self._to_sort(), wanted, ties)
+            is_ranked = sorts_by_score(query.sort)
+            return self._best(wanted, ties) if is_ranked else self._sorted(self._to_sort(), wanted, ties)
         definition = keys.of_order(query.given_sort, ties, query.collation)
         column = self._table.column(definition.name)
         if column is None:
@@ -252,29 +251,25 @@ class Answers:
         first = ordered(found)[:wanted]
         return [slot for _, slot in first], any(one[0][0] == other[0][0] for one, other in pairwise(first))
 
-    def _best(self, wanted: int) -> list[int]:
-        """Return the first matches of a search by their scores, which are the sums of those of their clauses."""
-        question, row_keys, id_at = self._question, self._table.row_keys, self._table.id_at
-        selected = self._select(self._table.live)
-        slots = list(selected.possible)
-        scores = [_scores(self._columns[question.text], bounds, slots) for bounds in each(question.clauses)]
+    def _best(self, wanted: int, ties: int) -> tuple[list[int], bool]:
+        """Do what `_first` does for a sort that begins with the score, which is the sum of those of the clauses."""
+        query, row_keys, id_at = self._query, self._table.row_keys, self._table.id_at
+        sure, possible = selected = self._select(self._table.live)
+        scores = [one.scores(self._columns, possible) for one in each(self._question.clauses)]
         totals = scores[0] if len(scores) == 1 else list(map(fsum, zip(*scores, strict=True)))
-        needed, after = wanted + len(slots) - len(selected.sure), self._query.after
-        if after is None and needed < len(slots):
-            are_enough = list(map(nlargest(needed, totals)[-1].__le__, totals))
-            slots, totals = list(compress(slots, are_enough)), list(compress(totals, are_enough))
+        slots, needed, after = list(possible), wanted + len(possible) - len(sure), query.after
+        last = inf if after is None else after[next(iter(query.sort))]
+        if type(last) is not float:
+            raise Declined("its token has no score")
+        lower = totals if after is None else [one for one in each(totals) if one < last]
+        if needed < len(lower) or after is not None:
+            least = nlargest(needed, lower)[-1] if needed < len(lower) else 0.0
+            are_near = [least <= one <= last for one in totals]
+            slots, totals = list(compress(slots, are_near)), list(compress(totals, are_near))
+        if not orders_ties_by_id(query.sort, is_by_bytes=False):
+            return self._sorted(list(self._matching(slots, selected)), wanted, ties)
         ids = map(itemgetter(slice(id_at, None)), map(row_keys.__getitem__, slots))
-        ranks: Iterable[tuple[float, bytes, int]] = zip(map(neg, totals), ids, slots, strict=True)
+        ranks = list(zip(map(neg, totals), ids, slots, strict=True))
         if after is not None:
-            last = -after[next(iter(self._query.sort))], encode_key(after[TIES])
-            ranks = [one for one in each(list(ranks)) if one[:2] > last]
-        return list(islice(self._matching([slot for _, _, slot in nsmallest(needed, ranks)], selected), wanted))
-
-
-def _scores(column: Column, bounds: Sequence[bytes], slots: Sequence[int]) -> list[float]:
-    """Return for each slot its best score among the entries of a text index in these ranges, or else 0."""
-    runs = [(key[-SCORE_BYTES:], run) for place in column.places(bounds) for key, run in column.runs(place)]
-    best: dict[int, float] = {}
-    for score, run in each(sorted(runs, key=lambda one: one[0], reverse=True)):  # the best score comes last
-        best |= dict.fromkeys(column.slots[run], decoded_double(score, descending=True))
-    return list(map(best.get, slots, repeat(0.0)))
+            ranks = list(filter((-last, encode_key(after[TIES]), inf).__lt__, ranks))
+        return list(islice(self._matching(map(itemgetter(2), nsmallest(needed, ranks)), selected), wanted)), False

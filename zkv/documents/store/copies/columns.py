@@ -3,9 +3,10 @@
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Sequence
+from copy import copy
 from itertools import filterfalse, repeat
-from typing import Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, cast
 
 from zkv.documents.query.used_paths import Paths
 from zkv.documents.store.layout.pages import Page
@@ -22,13 +23,16 @@ class Definition(NamedTuple):
     """What a column has. `derive` gives the keys of each document of a page, at about `cost` for each.
 
     The page has its documents decoded, at least at the `paths`, where None stands for all. The function must depend on
-    nothing but them and the `name`, so it runs no code of a program.
+    nothing but them and the `name`, so it runs no code of a program. A document also costs as much as so many
+    `decodings` of it. A `kind` of column other than Column has its own results of `derive`.
     """
 
     name: Hashable
-    derive: Callable[[Page], Sequence[Keys]]
+    derive: Callable[[Page], Sequence[Any]]
     paths: Paths
     cost: int
+    decodings: int = 0
+    kind: "type[Column] | None" = None
 
 
 class Column:
@@ -47,22 +51,14 @@ class Column:
 
     def clone(self) -> "Column":
         """Return an equal column that shares nothing that can change."""
-        new = Column(self.definition)
-        new.keys, new.slots, new.of_slot, new.size = self.keys[:], self.slots[:], self.of_slot[:], self.size
+        new = type(self)(self.definition)
+        vars(new).update({name: copy(value) for name, value in vars(self).items() if name != "definition"})
         return new
 
     def places(self, bounds: Sequence[bytes]) -> list[slice]:
         """Find the entries in ranges of keys. `bounds` has the start and the exclusive end of each range, in order."""
         found = list(map(bisect_left, repeat(self.keys), bounds))
         return list(map(slice, found[::2], found[1::2]))
-
-    def runs(self, within: slice) -> Iterator[tuple[bytes, slice]]:
-        """Yield each different key of these entries, and the place of its entries."""
-        keys, start = self.keys, within.start
-        while start < within.stop:
-            end = bisect_right(keys, keys[start], start, within.stop)
-            yield keys[start], slice(start, end)
-            start = end
 
     def unusual(self) -> Sequence[int]:
         """Return the slots whose key is UNUSUAL."""

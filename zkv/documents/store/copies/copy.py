@@ -213,7 +213,7 @@ class Copy:
                 versions[change.key] = change.version
         self._write(rows, versions)
         self.upkeep += costs.CHANGE * len(changes) + len(rows) * sum(
-            [one.definition.cost for one in self.table.columns.values()]
+            [self.table.cost_of(one.definition) for one in self.table.columns.values()]
         )
 
     def _scan(self, budget: int) -> Steps[None]:

@@ -15,7 +15,7 @@ BEGIN: Final = 1_500  # the requests before a load
 LOADED_DOCUMENT: Final = 5
 BYTES: Final = 100  # so many bytes of documents cost 1 to load, and 1 to decode
 KEY: Final = 5  # of one document in an ordinary column
-TEXT_KEYS: Final = 50  # of one document in the column of a text index
+TEXT_DECODINGS: Final = 12  # to find the words of a document costs as much as to decode it so often
 HELP: Final = 5_000  # the most that a call spends on the columns that other queries have lacked
 STEP: Final = 10_000  # the most that a copy does for its load and columns while other calls wait
 

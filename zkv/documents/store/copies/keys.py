@@ -20,11 +20,8 @@ from zkv.documents.query.sort import sort_values
 from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.copies import costs
 from zkv.documents.store.copies.columns import UNUSUAL, Definition, Keys
-from zkv.documents.store.indexes.ranked_text import ranked_entries
-from zkv.documents.store.indexes.text import TERM
 from zkv.documents.store.layout import field_cutting
 from zkv.documents.store.layout.bson_codec import Document, encode, encode_exactly
-from zkv.documents.store.layout.collection import Index
 from zkv.documents.store.layout.page_decoding import decoded_page, exact_fields
 from zkv.documents.store.layout.pages import Page
 from zkv.documents.store.reading.ties import with_ties
@@ -106,12 +103,6 @@ def of_form(form: Form, path: str | None, *, null_may_lack: bool) -> Definition:
     return Definition((form.identity, path, null_may_lack), derive, paths, costs.KEY if path is None else 1)
 
 
-def of_text(index: Index) -> Definition:
-    """The entries of a ranked text index with the texts of this one, and without other fields."""
-    derive = partial(ranked_entries, index._replace(fields=((TERM, False),)))
-    return _for_each(("text", index.number), lambda document: _packed(derive(document)), None, cost=costs.TEXT_KEYS)
-
-
 def of_distinct(path: str) -> Definition:
     """A key for each value that `distinct` takes from a document."""
     return _for_each(("distinct", path), lambda one: _packed(map(encode_key, distinct_values((one,), path))), [path])
@@ -187,17 +178,12 @@ def _attempts(derive: Callable[[Document], Keys], documents: Iterable[Document])
 
 
 def _for_each(
-    name: Hashable,
-    derive: Callable[[Document], Keys],
-    paths: Sequence[str] | None,
-    *,
-    cost: int = costs.KEY,
-    is_exact: bool = False,
+    name: Hashable, derive: Callable[[Document], Keys], paths: Sequence[str], *, is_exact: bool = False
 ) -> Definition:
     """Define a column by a function of one document, which reads it at these paths."""
-    own = None if paths is None else frozenset(paths)
+    own = frozenset(paths)
 
     def of_page(page: Page) -> list[Keys]:
         return _attempts(derive, exact_fields(_undecoded(page), own) if is_exact else page.documents)
 
-    return Definition(name, of_page, own, cost)
+    return Definition(name, of_page, own, costs.KEY)

@@ -22,13 +22,12 @@ from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.copies import keys
 from zkv.documents.store.copies.columns import Definition
 from zkv.documents.store.copies.selections import AllOf, AnyOf, Between, ByTexts, InRanges, Not, Selection
-from zkv.documents.store.indexes.ranked_text import beginnings, has_exact_entries
+from zkv.documents.store.copies.words import HasWord, of_text
 from zkv.documents.store.indexes.text import TEXT
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.planning.index_ranges import joined
 from zkv.documents.store.reading.query import Query
 from zkv.documents.store.sources.sources import KeyRange
-from zkv.documents.text.clauses import Clause
 from zkv.documents.text.search import TextSearch
 from zkv.documents.values import encode_key, is_exact
 
@@ -52,7 +51,7 @@ class Question:
     def __init__(self, query: Query, collection: Collection, expiry: Expiry | None) -> None:
         self.query, self.expiry = query, expiry
         self.columns: dict[Hashable, Definition] = {}
-        self.clauses: list[list[bytes]] = []  # for each clause of a search, the bounds of its keys in the column `text`
+        self.clauses: list[HasWord] = []  # of a search, in the column `text`
         self.text: Hashable = None
         self._collection, self._form = collection, query.form
         self._conditions = 0
@@ -146,14 +145,13 @@ class Question:
         return _all_of(parts) if parts else Selection()
 
     def _search(self, search: TextSearch) -> Selection:
-        if search.adds_score or not all(map(has_exact_entries, search.clauses)):
-            raise Declined(
-                "its pipeline uses the score of a search" if search.adds_score else "it has a very long word"
-            )
+        if search.adds_score:
+            raise Declined("its pipeline uses the score of a search")
         index = next(one for one in self._collection.ready_indexes if one.kind == TEXT.name)
-        self.text, self.clauses = self.need(keys.of_text(index)), list(map(_clause_bounds, search.clauses))
-        self.compare(TEXT.paths(index._replace(fields=())))
-        having = {one: InRanges(self.text, own, own) for one, own in zip(search.clauses, self.clauses, strict=True)}
+        column = of_text(index, has_own_words=search.has_own_words)
+        self.text, having = self.need(column), {one: HasWord(column.name, one) for one in search.clauses}
+        self.clauses = list(map(having.__getitem__, search.clauses))
+        self.compare(column.paths)
         required = [part for one, part in having.items() if one.is_required]
         necessary = AllOf(required) if required else AnyOf(list(having.values()))
         sufficient = [[having[one] for one in some] for some in search.sufficient_clauses()]
@@ -169,12 +167,5 @@ def _all_of(parts: Sequence[Selection]) -> Selection:
 
 
 def _bounds(found: Sequence[Interval]) -> list[bytes]:
-    return _joined([one.key_range() for one in each(found)])
-
-
-def _clause_bounds(clause: Clause) -> list[bytes]:
-    return _joined([(one, one + _AFTER) for one in beginnings(clause)])
-
-
-def _joined(ranges: Sequence[tuple[bytes, bytes]]) -> list[bytes]:
+    ranges = [one.key_range() for one in each(found)]
     return list(chain.from_iterable(joined([KeyRange(low, high) for low, high in ranges if low < high])))

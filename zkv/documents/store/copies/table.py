@@ -65,9 +65,13 @@ class Table:
         found = self.columns.get(name)
         return found if found is not None and len(found.of_slot) == len(self.contents) else None
 
+    def cost_of(self, definition: Definition) -> int:
+        """Return what one document costs in a column, once it is decoded."""
+        return definition.cost + definition.decodings * self._decoding_cost
+
     def cost_to_build(self, definitions: Sequence[Definition]) -> int:
         """Return what it costs to complete these columns."""
-        left = [(len(self.contents) - self._done(one), one.cost) for one in definitions]
+        left = [(len(self.contents) - self._done(one), self.cost_of(one)) for one in definitions]
         return sum([count * cost for count, cost in left]) + self._decoding_cost * max(left, default=(0, 0))[0]
 
     def build(self, definitions: Sequence[Definition], budget: int) -> int:
@@ -76,7 +80,7 @@ class Table:
         If the columns are too many or too large, those go that were begun first.
         """
         is_new = any(one.name not in self.columns for one in definitions)
-        columns = [self.columns.setdefault(one.name, Column(one)) for one in definitions]
+        columns = [self.columns.setdefault(one.name, (one.kind or Column)(one)) for one in definitions]
         for name in [name for name, column in self.columns.items() if column not in columns] if is_new else ():
             documents = self.content_bytes + DOCUMENT_BYTES * len(self.contents)
             if len(self.columns) <= _COLUMNS_MAX and self.size <= (_COLUMN_SHARE + 1) * documents:
@@ -87,7 +91,7 @@ class Table:
         if start == len(self.contents):
             return 0
         chosen = [one for one, own in zip(definitions, done, strict=True) if own == start]
-        each_cost = self._decoding_cost + sum([one.cost for one in chosen])
+        each_cost = self._decoding_cost + sum(map(self.cost_of, chosen))
         end = min([start + budget // each_cost + 1, len(self.contents), *[own for own in done if own > start]])
         for one, found in zip(chosen, self._derived(chosen, range(start, end)), strict=True):
             self.columns[one.name].extend(found)

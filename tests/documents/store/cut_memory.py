@@ -5,6 +5,8 @@ from itertools import pairwise
 from types import SimpleNamespace
 from typing import Any
 
+from msgspec.structs import replace
+
 from tests.documents.store.memory import MemoryStore
 from zkv.core.client.request import WATCH, CommitRequest, KeyRequest, Request
 from zkv.core.client.scan import ScanPage, ScanWindow, bounds
@@ -34,10 +36,11 @@ class CutMemory(MemoryStore):
         answer = super().administer(command)
         if command is None:
             voters = SimpleNamespace(voters=())
-            answer.shards = tuple(
+            shards = tuple(
                 SimpleNamespace(shard=n, table=1, start=start, end=end, membership=voters, leader_member=lambda: None)
                 for n, (start, end) in enumerate(pairwise([b"", *self.cuts, b""]))
             )
+            return replace(answer, shards=shards)
         return answer
 
     def on_rows(self, request: Request[Any]) -> Any:

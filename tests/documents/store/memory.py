@@ -42,6 +42,7 @@ from zkv.core.client.transactions.snapshot_requests import (
     SnapshotRequest,
 )
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.atomic_batch import (
     ANY_VERSION,
     CheckRange,
@@ -60,7 +61,7 @@ from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shard.large_values.rows import with_flags
 from zkv.core.shard.read_views.messages import PinnedPage
 from zkv.core.shard.recent_deletions import RecentDeletions
-from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.messages import FinishedSnapshot, Partitioner
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.reading.transaction_scans import range_check
@@ -109,6 +110,7 @@ class MemoryStore:
         self.keys: list[bytes] = []  # sorted
         self.ttls: dict[bytes, int] = {}  # the times to live; none of them passes
         self.has_table = False
+        self.finished = PROTOCOL_VERSION  # less during an upgrade
         self.version = 0
         self.requests = 0
         self.deletions = RecentDeletions(1, 0)
@@ -213,7 +215,8 @@ class MemoryStore:
         if isinstance(command, SpreadRequest):
             return SpreadAnswer(0, True)
         if command is None:
-            return SimpleNamespace(nodes=(), tables=(SimpleNamespace(table=1, name=TABLE),), shards=())
+            tables = (SimpleNamespace(table=1, name=TABLE),)
+            return FinishedSnapshot(1, 1, 1, (), (), tables, (), (), finished=self.finished)
         self.has_table = True
         return None
 

@@ -14,15 +14,19 @@ from tests.documents.store.shop import USERS, Shop, ids_of, shop_with
 from tests.documents.store.stepping import Running, all_of
 from zkv.documents.query import compile_filter
 from zkv.documents.store.layout import limits
+from zkv.documents.store.queries import close_pages
 from zkv.documents.store.queries.paging import read_page
+from zkv.documents.store.reading import close_matches, query_execution
 from zkv.documents.store.reading.query import Query
-from zkv.documents.store.sources import clause_entries, ranked_source
+from zkv.documents.store.sources import clause_entries, common_entries, ranked_source
 from zkv.documents.text.fields import TextFields
 from zkv.documents.text.search import BY_SCORE, search_filter, search_of, with_search
 
 LONG = "x" * 120
 WORDS = ["ship", "ships", "shipping", "shipment", "shop", "happy", "happiness", "dying", "die", "an", "anvil", "the"]
 WORDS += ["André", "andre", "nationalization", "nation", "go", "going", "a\0b", LONG + "a", LONG + "b"]
+WORDS += ["e-mail", "email", "ship's", "ship_shop", "🔥ship", "C#", "not", "東京タワー", "東京", "ﬁsh"]
+REORDERED = 4
 KEYS = [
     {"t": "text", "u": "text"},
     {"k": 1, "t": "text", "u": "text"},
@@ -45,8 +49,10 @@ class Drawn:
         if shard_key := rng.choice([None, None, {"_id": "hashed"}, {"n": 1}]):
             shop.run(shop.client.shard_collection(USERS, shard_key))
         specs = [{"key": self.key, "weights": {"t": rng.choice((1, 3))}}, *[{"key": {"m": 1}}][: rng.randrange(2)]]
-        with plain_text_indexes() if seed % 4 == 0 else nullcontext():
+        with plain_text_indexes() if seed % 8 == 0 else nullcontext():
+            shop.memory.finished -= seed % 4 == 0
             shop.run(shop.client.create_indexes(USERS, specs))
+            shop.memory.finished += seed % 4 == 0
         self.options = next(one for one in shop.run(shop.client.list_indexes(USERS)) if "weights" in one)
         self.documents = {n: self.document(n) for n in range(rng.choice((8, 60)))}
         shop.insert(*self.documents.values())
@@ -78,21 +84,25 @@ class Drawn:
             [{}, {}, {"n": 1}, {"n": {"$gt": 0}}, {"m": 2}, {"m": {"$in": [0, 1, 3]}, "n": {"$ne": 2}}]
         )
         sort = BY_SCORE | rng.choice([{}, {}, {"_id": 1}, {"_id": -1}, {"m": 1}])
+        sort = rng.choice([sort, sort, sort, {"m": -1, "_id": -1}, {"_id": 1}, {"n": 1, "_id": 1}])
         return Query(filter, sort, rng.choice((0, 0, 3)), rng.choice((1, 2, 5, 20, 0)))
 
-    def ranking(self, query: Query, ties: int = 1) -> list[tuple[int, float]]:
+    def ranking(self, query: Query, ties: int = 1, *, reorders: bool = True) -> list[tuple[int, float]]:
         """Rank all documents without the index."""
         spec = with_search(query.filter)
         search = search_of(spec)
         assert search is not None
-        search.use(TextFields(self.options))
+        search.use(TextFields(self.options), has_own_words=forms(self.shop)[0] == "own words")
         found = list(filter(compile_filter(spec).matches, self.documents.values()))
-        later = list(query.sort.items())[1:]
-        found.sort(key=lambda one: (-search.score(one), [one[path] * way for path, way in later], one["_id"] * ties))
+        sort = query.sort.items()
+        found.sort(key=lambda one: one["_id"] * ties)
+        found.sort(key=lambda one: [-search.score(one) if way == SCORE else one[path] * way for path, way in sort])
+        if reorders and "score" in query.sort:
+            found[:REORDERED] = sorted(found[:REORDERED], key=search.distance)
         return [(one["_id"], search.score(one)) for one in found]
 
-    def best(self, query: Query) -> list[tuple[int, float]]:
-        return self.ranking(query)[query.skip :][: query.limit or None]
+    def best(self, query: Query, *, reorders: bool = True) -> list[tuple[int, float]]:
+        return self.ranking(query, reorders=reorders)[query.skip :][: query.limit or None]
 
     def found(self, query: Query) -> list[tuple[int, float]]:
         options = {"sort": query.sort, "skip": query.skip, "limit": query.limit, "projection": {"s": SCORE}}
@@ -109,7 +119,7 @@ class Drawn:
     def paged(self, query: Query) -> Iterator[tuple[int, float]]:
         page = None
         while page is None or page.next:
-            page = self.shop.run(self.page(query, 7, page and page.next))
+            page = self.shop.run(self.page(query, self.rng.choice((1, 3, 7)), page and page.next))
             yield from pairs(page)
 
 
@@ -126,6 +136,10 @@ def check_seed(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(clause_entries, "_GROWTH", rng.randint(1, 2))
     monkeypatch.setattr(ranked_source, "_GUESSES", rng.choice((0, 2, 30)))
     monkeypatch.setattr(limits, "BUILD_PAGE_ROWS", 10)
+    monkeypatch.setattr(limits, "TRIAL_ROWS", rng.choice((2, 100)))
+    monkeypatch.setattr(common_entries, "_ENTRIES_PER_GUESS", rng.choice((1, 16)))
+    for module in (close_matches, close_pages, query_execution):
+        monkeypatch.setattr(module, "REORDERED", REORDERED)
     rebuild = Running(shop, shop.new_client().finish_builds())
     for _ in range(10):
         rebuild.advance(0 if rebuild.is_done else rng.randrange(8))
@@ -135,7 +149,7 @@ def check_seed(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
         assert drawn.found(query) == drawn.best(query), query
         kind = rng.randrange(4)
         if kind == 0:
-            assert drawn.aggregated(query) == drawn.best(query), query
+            assert drawn.aggregated(query) == drawn.best(query, reorders=False), query
         elif kind == 1:
             assert list(drawn.paged(query)) == drawn.ranking(query, ties), query
         elif kind == 2:
@@ -147,10 +161,11 @@ def check_seed(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
                 moments.append(drawn.ranking(query, ties)[:3])
             assert pairs(reading.outcome) in moments, query
     rebuild.finish()
-    assert forms(shop) == ["ranked"]
+    assert forms(shop) == ["own words"]
     assert shop.run(shop.client.validate(USERS))["valid"]
 
 
+@pytest.mark.rule(119)
 @pytest.mark.parametrize("seed", range(12))
 def test_the_best_are_the_first_of_a_full_ranking(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     check_seed(seed, monkeypatch)
@@ -201,7 +216,7 @@ def tickets() -> Shop:
         (search_filter("invoice"), 20, 20, 50),
         (search_filter("i"), 20, 20, 50),
         (search_filter("w"), 20, 20, 1_500),
-        (search_filter("invoice la"), 20, 20, 500),
+        (search_filter("invoice la"), 20, 100, 1_000),
         (search_filter("invoice zebra"), 5, 5, 60),
         (search_filter("zebra w"), 5, 5, 60),
         (search_filter("invoice order"), 0, 0, 1_500),

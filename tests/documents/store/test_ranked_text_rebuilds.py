@@ -46,7 +46,7 @@ def test_the_upkeep_rebuilds_a_plain_index() -> None:
     shop = with_plain_index()
     assert (forms(shop), best(shop)) == (["plain"], [[2, 1], [1]])
     keep_house(shop)
-    assert (forms(shop), best(shop)) == (["ranked"], [[2, 1], [1]])
+    assert (forms(shop), best(shop)) == (["own words"], [[2, 1], [1]])
     assert checked_content(shop)["users"][0] == ["t_text"]
 
 
@@ -57,7 +57,7 @@ def test_writes_and_open_cursors_go_on_at_each_step_of_the_rebuild() -> None:
         found = shop.run(cursor.next_batch(1))
         rebuild.finish()
         found += shop.run(cursor.next_batch(10))
-        assert (len(found), forms(shop), best(shop)) == (3, ["ranked"], [[4, 2, 1], [1, 4]])
+        assert (len(found), forms(shop), best(shop)) == (3, ["own words"], [[4, 2, 1], [1, 4]])
         assert shop.run(shop.client.validate(USERS))["valid"]
 
 
@@ -86,7 +86,7 @@ def test_a_failed_rebuild_leaves_the_plain_index(monkeypatch: pytest.MonkeyPatch
         keep_house(shop)
     keep_house(shop)
     assert (forms(shop), best(shop)) == (["plain"], [[2, 1], [1]])
-    assert "ranks no search" in shop.run(shop.client.validate(USERS))["warnings"][0]
+    assert "keeps an older form" in shop.run(shop.client.validate(USERS))["warnings"][0]
 
 
 @pytest.mark.parametrize("is_ranked", [False, True])
@@ -114,7 +114,7 @@ def test_a_transaction_ranks_its_own_writes() -> None:
     run(transaction.store.update(USERS, [{"q": {"_id": 3}, "u": {"t": "ship ships"}}]))
     run(transaction.store.delete(USERS, [{"q": {"_id": 2}, "limit": 1}]))
     found = run(all_of(transaction.store.find(USERS, filter=search_filter("sh"), sort=BY_SCORE, limit=2)))
-    assert (forms(shop), ids_of(found), best(shop)[0]) == (["ranked"], [3, 1], [2, 1])
+    assert (forms(shop), ids_of(found), best(shop)[0]) == (["own words"], [3, 1], [2, 1])
 
 
 def test_a_tenant_gets_the_form_of_the_template() -> None:
@@ -124,7 +124,7 @@ def test_a_tenant_gets_the_form_of_the_template() -> None:
             shop.run(replace_template(shop.client._state, Namespace(APP, "invoices"), Wanted([TEXT]), prune=False))
         shop.create(name)
         shop.run(shop.block(name)[1].insert(invoices_of(name), NOTES))
-    assert (forms(shop, INVOICES), forms(shop, invoices_of("globex"))) == (["plain"], ["ranked"])
+    assert (forms(shop, INVOICES), forms(shop, invoices_of("globex"))) == (["plain"], ["own words"])
 
 
 @dataclass
@@ -149,8 +149,8 @@ def test_a_migration_rebuilds_the_index() -> None:
         return [step.what for step in report.steps], forms(shop)
 
     assert migrate(is_check=True) == (["rebuild the index t_text"], ["plain"])
-    assert migrate() == (["rebuild the index t_text"], ["ranked"])
-    assert migrate() == ([], ["ranked"])
+    assert migrate() == (["rebuild the index t_text"], ["own words"])
+    assert migrate() == ([], ["own words"])
 
 
 def test_older_forms_of_a_model_rank_by_what_is_stored() -> None:

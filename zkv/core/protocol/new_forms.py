@@ -45,4 +45,7 @@ BACKUPS: Final = NewForm(11, "backups of version 4")
 # The last release cannot decode such a row, job or result. See `client.codecs.noted_values`.
 NOTED_VALUES: Final = NewForm(11, "values with notes")
 
-NEW_FORMS: Final = (DATA_DIRECTORIES, BACKUPS, NOTED_VALUES)
+# The last release refuses to write under such an index, and searches without it. See `index_library_versions`.
+SEARCH_WORDS: Final = NewForm(11, "text indexes with the words of `search`")
+
+NEW_FORMS: Final = (DATA_DIRECTORIES, BACKUPS, NOTED_VALUES, SEARCH_WORDS)

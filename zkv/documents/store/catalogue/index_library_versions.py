@@ -7,18 +7,21 @@ Such an index records the version. A gateway with another version neither reads 
 An approximate index has the keys of `collation.approximate_keys`, and records no version. All gateways can
 maintain its entries, but no query uses them to compare strings, and a unique one takes no new string.
 
-The version also names the form of a text index. So a process that knows only the plain form leaves a ranked one alone.
+The version also names the form of a text index. So a process that does not know a form leaves it alone (rule 119).
 """
 
 from collections.abc import Mapping
 from typing import Any, Final
 
+from zkv.core.protocol.new_forms import SEARCH_WORDS
 from zkv.documents.collation import icu, parse_collation, table
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout.collection import ID_INDEX, Index
 from zkv.documents.text import languages
 
-_RANKED: Final = "zkv 0.9.0 and "  # precedes the library; the error of a process without this form asks for both
+# A form of text indexes precedes the library. The error of a process without that form asks for both.
+_RANKED: Final = "zkv 0.9.0 and "
+_WITH_OWN_WORDS: Final = "zkv 0.10.0 and "
 
 
 class OtherLibrary(DocumentError):
@@ -31,7 +34,7 @@ def own_library(index: Index) -> str:
     Raises DocumentError if the library is not installed.
     """
     if index.kind == "text":
-        return f"{_RANKED if is_ranked(index) else ''}Snowball {languages.stemmers_version()}"
+        return f"{_form_of(index)}Snowball {languages.stemmers_version()}"
     if (collation := index.declared_collation) is None:
         return ""
     return f"ICU {icu.version()}" if collation.of_icu else table.VERSION
@@ -39,22 +42,28 @@ def own_library(index: Index) -> str:
 
 def is_ranked(index: Index) -> bool:
     """Whether this is a text index with the entries of `indexes.ranked_text`."""
-    return index.library.startswith(_RANKED)
+    return index.library.startswith((_WITH_OWN_WORDS, _RANKED))
 
 
-def can_become_ranked(index: Index) -> bool:
-    """Whether this is a plain text index that may be ranked. A unique one needs equal entries for equal terms."""
-    return index.kind == "text" and not is_ranked(index) and not index.is_unique
+def has_own_words(index: Index) -> bool:
+    """Whether `search` uses its own rule for words under this text index. Under a unique one, it reads no entries."""
+    return index.library.startswith(_WITH_OWN_WORDS) or index.is_unique
 
 
-def as_ranked(index: Index) -> Index:
-    """Return the definition of a text index in the ranked form, if it can have that. Other indexes stay the same."""
-    return index._replace(library=_RANKED + index.library) if can_become_ranked(index) else index
+def in_best_form(index: Index, finished: int) -> Index:
+    """Return the definition for a build in a cluster with this finished protocol. Only a text index can change.
+
+    A unique one stays plain, because it needs equal entries for equal terms.
+    """
+    if index.kind != "text" or has_own_words(index):
+        return index
+    form = _WITH_OWN_WORDS if SEARCH_WORDS.is_allowed(finished) else _RANKED
+    return index._replace(library=form + index.library.removeprefix(_RANKED))
 
 
-def awaits_ranking(index: Index) -> bool:
-    """Whether this process can rebuild the index in the ranked form, and no such rebuild has failed."""
-    return can_become_ranked(index) and is_readable(index) and not index.failed_renewal
+def awaits_form(index: Index, finished: int) -> bool:
+    """Whether this process can rebuild the index in a better form, and no such rebuild has failed."""
+    return in_best_form(index, finished) != index and is_readable(index) and not index.failed_renewal
 
 
 def needs_table(index: Index) -> bool:
@@ -118,8 +127,12 @@ def warning_of(index: Index) -> str:
         return ""
     if index.kind == "text" and is_readable(index):
         remedy = "correct or delete these documents, then run collMod on the collection"
-        return f"the index {index.name} ranks no search; {failure_of(*index.failed_renewal)}; {remedy}"
+        return f"the text index {index.name} keeps an older form; {failure_of(*index.failed_renewal)}; {remedy}"
     return f"the index {index.name} serves no comparison of strings; {_remedy(index)}"
+
+
+def _form_of(index: Index) -> str:
+    return next(filter(index.library.startswith, (_WITH_OWN_WORDS, _RANKED)), "")
 
 
 def _remedy(index: Index) -> str:

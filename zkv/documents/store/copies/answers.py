@@ -17,6 +17,7 @@ from zkv.documents.aggregation.accumulators import TIMES
 from zkv.documents.meter import each, ordered
 from zkv.documents.query.sort import TIES
 from zkv.documents.query.used_paths import Paths, sort_paths
+from zkv.documents.search.order import REORDERED
 from zkv.documents.store.catalogue.forms import Lens
 from zkv.documents.store.copies import keys
 from zkv.documents.store.copies.columns import UNUSUAL, Column, Definition, each_key
@@ -28,6 +29,7 @@ from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.exact_bson import exact_documents
 from zkv.documents.store.layout.page_decoding import decoded_page, exact_page
 from zkv.documents.store.layout.pages import Page
+from zkv.documents.store.reading.close_matches import closest_first, reordering
 from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.store.reading.ties import with_ties
 from zkv.documents.text.scores import orders_ties_by_id, sorts_by_score, uses_score
@@ -85,6 +87,9 @@ class Answers:
         if not query.sort:
             slots = [*self._some(most + 1), *self._unusual_matches]
             slots = slots if len(slots) > most else self._by_id(slots)
+        elif TIES not in query.sort and (search := reordering(query)) is not None:
+            best, _ = self._first(max(wanted, REORDERED), 1)
+            slots = [best[place] for place in closest_first(search, self._table.page(best))]
         elif TIES in query.sort or self._is_by_score:
             slots, _ = self._first(wanted, query.sort.get(TIES, 1))
         else:

@@ -21,14 +21,11 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import tick
 from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.garbage import delete_some
-from zkv.documents.store.catalogue.index_library_versions import (
-    OtherLibrary,
-    as_ranked,
-    is_readable,
-)
+from zkv.documents.store.catalogue.index_library_versions import OtherLibrary, is_readable
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds.backfill import Backfill, CannotBuild, progress_key
 from zkv.documents.store.index_builds.build_leases import BuildLease, OtherBuilder
+from zkv.documents.store.index_builds.text_forms import in_best_forms
 from zkv.documents.store.indexes.companions import unneeded_companions, with_companions
 from zkv.documents.store.indexes.declared import can_become, fingerprint, record_key
 from zkv.documents.store.indexes.specs import is_related, new_indexes, numbered
@@ -100,7 +97,7 @@ def begin_build(state: StoreState, collection: Collection, added: Sequence[Index
 
     Raises DocumentError if the build fails, or if another client drops its indexes.
     """
-    added = list(map(as_ranked, added))
+    added = yield from in_best_forms(added)
     added = [index._replace(has_progress_rows=True, array_places=None if index.kind else ()) for index in added]
     indexes = (*collection.indexes, *added)
     rows = [Put(progress_key(prefix, added[0].build), b"") for prefix in collection.prefixes]
@@ -115,7 +112,7 @@ def begin_build(state: StoreState, collection: Collection, added: Sequence[Index
 def add_to_empty(state: StoreState, collection: Collection, added: Sequence[Index]) -> Steps[None]:
     """Add ready indexes to a collection that this transaction has just created. Raises DocumentError."""
     indexes, number = list(collection.indexes), collection.next_index
-    for place, index in enumerate(map(as_ranked, added), number):
+    for place, index in enumerate((yield from in_best_forms(added)), number):
         new = numbered(collection._replace(next_index=place), index)
         indexes.append(new._replace(is_ready=True, build=0, array_places=None if index.kind else ()))
     yield from state.catalogue.change_indexes(collection, indexes, number + len(added))

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.catalogue import check, read_rows
-from zkv.documents.store.catalogue.index_library_versions import awaits_ranking, own_library
+from zkv.documents.store.catalogue.index_library_versions import is_readable, own_library
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds import rebuilds
 from zkv.documents.store.index_builds.builds import await_build, remove, try_build
@@ -132,14 +132,15 @@ class IndexMigration:
                 return
 
     def rebuild_indexes(self, *, writes: bool) -> Steps[list[str]]:
-        """Name the approximate unique indexes, and the plain text indexes that may get the ranked form.
+        """Name the approximate unique indexes, and the text indexes that may get a better form.
 
         With `writes`, rebuild them. Raises DocumentError.
         """
         collection = yield from self._state.catalogue.current(self._namespace)
         if collection is None:
             return []
-        names = [one.name for one in rebuilds.outdated(collection) if awaits_ranking(one)]
+        outdated = yield from rebuilds.outdated(collection)
+        names = [one.name for one in outdated if one.kind == "text" and is_readable(one)]
         inexact = [one.name for one in collection.indexes if one.is_approximate and one.is_unique]
         if inexact and writes:
             yield from self._make_exact()

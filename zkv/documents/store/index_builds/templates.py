@@ -10,11 +10,11 @@ from typing import Any, NamedTuple
 from zkv.core.formats import apps, tenants
 from zkv.core.shard.commands import PutIf
 from zkv.documents.errors import Code, DocumentError
-from zkv.documents.store.catalogue.index_library_versions import as_ranked, is_ranked
 from zkv.documents.store.catalogue.outlines import Outline, outlines_in
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.catalogue.templates import BLANK, Template, TemplateIndex, read_template, template_key
 from zkv.documents.store.index_builds.declarations import Specs, definitions
+from zkv.documents.store.index_builds.text_forms import in_best_forms
 from zkv.documents.store.indexes.declared import (
     fingerprint,
     is_enforced,
@@ -38,7 +38,7 @@ class Wanted(NamedTuple):
 
 def replace_template(state: StoreState, namespace: Namespace, wanted: Wanted, *, prune: bool) -> Steps[None]:
     """Store the declarations of a migration. Raises DocumentError if its indexes are invalid."""
-    indexes = _ranked(_defined(wanted.specs, is_migrated=True))
+    indexes = yield from _in_best_forms(_defined(wanted.specs, is_migrated=True))
     declared = {fingerprint(one.definition) for one in indexes}
 
     def replaced(old: Template) -> Template:
@@ -71,7 +71,7 @@ def add_to_template(state: StoreState, namespace: Namespace, wanted: Wanted) -> 
         return old._replace(records=old.records or wanted.records, outlines=tuple(outlines.values()))
 
     if extended(recent.template) != recent.template:
-        indexes = _ranked(indexes)
+        indexes = yield from _in_best_forms(indexes)
         yield from _change(state, namespace, extended)
     (yield from placements.recent_template(namespace)).offered.add((key, wanted.outlines))
 
@@ -82,9 +82,8 @@ def in_collation(options: Mapping[str, Any], template: Template) -> Template:
         return template
     specs = [{"collation": options["collation"], **one.spec} for one in template.indexes]
     indexes = _defined(specs, is_migrated=False)
-    if any(is_ranked(one.definition) for one in template.indexes):
-        indexes = tuple(one._replace(definition=as_ranked(one.definition)) for one in indexes)
-    return template._replace(indexes=indexes)
+    texts = {one.definition.name: one for one in template.indexes if one.definition.kind == "text"}  # no collation
+    return template._replace(indexes=tuple(texts.get(one.definition.name, one) for one in indexes))
 
 
 def require_declared_indexes(state: StoreState, source: Namespace, target: Namespace) -> Steps[None]:
@@ -121,8 +120,9 @@ def _defined(specs: Specs, *, is_migrated: bool) -> tuple[TemplateIndex, ...]:
     return tuple(found)
 
 
-def _ranked(indexes: tuple[TemplateIndex, ...]) -> tuple[TemplateIndex, ...]:
-    return tuple(one._replace(definition=as_ranked(one.definition)) for one in indexes)
+def _in_best_forms(indexes: tuple[TemplateIndex, ...]) -> Steps[tuple[TemplateIndex, ...]]:
+    defined = yield from in_best_forms([one.definition for one in indexes])
+    return tuple(one._replace(definition=index) for one, index in zip(indexes, defined, strict=True))
 
 
 def _change(state: StoreState, namespace: Namespace, change: Callable[[Template], Template]) -> Steps[None]:

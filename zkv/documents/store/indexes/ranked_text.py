@@ -5,20 +5,33 @@ The column of the term has one of two forms, and a column with the descending sc
     TERM SPACE ENDING    the word is the term with this ending: "ship ping". The ending is empty for any other word.
     SPELLING !           a second entry for such another word: "happy!" beside "happi "
 
-So most words have one entry, and yet a few ranges of keys have all words with a prefix. No word has a space or a `!`.
+So most words have one entry, and yet a few ranges of keys have all words with a prefix.
+
+`$text` reads only the first form. If `search` has its own words, both share it where they give a term the same score.
+A stop word of `search` has only the second form, and the other terms have one of these:
+
+    TERM "               a term of `search`; each other spelling of it has the second form
+    # TERM SPACE         a term of `$text`
+
+No word has a space or one of these signs.
 """
 
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import Final
 
 from zkv.documents.errors import Code
 from zkv.documents.meter import each
+from zkv.documents.search.vocabulary import search_vocabulary
+from zkv.documents.search.words import STOP
+from zkv.documents.store.catalogue.index_library_versions import has_own_words
 from zkv.documents.store.indexes.kind import single_value
 from zkv.documents.store.indexes.text import TERM
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Index
 from zkv.documents.text.clauses import Clause
-from zkv.documents.text.fields import TextFields, vocabulary
+from zkv.documents.text.fields import Text, TextFields, vocabulary
+from zkv.documents.text.search import TextSearch
 from zkv.documents.values import encode_key
 
 SCORE_BYTES: Final = len(encode_key(1.0))
@@ -46,37 +59,62 @@ def ranked_entries(index: Index, document: Document) -> set[bytes]:
         if path != TERM
     ]
     before, after = b"".join(others[:at]), b"".join(others[at:])
-    scores, words = vocabulary(TextFields(index.options).texts(document))
-    return {
-        before + column + _encoded_score(scores[term]) + after
-        for term, spelling, is_stop_word in each(words)
-        if not is_stop_word
-        for column in _columns(term[:_KEPT_CHARACTERS], spelling[:_KEPT_CHARACTERS])
-    }
+    texts = list(TextFields(index.options).texts(document))
+    found = _of_both_rules(texts) if has_own_words(index) else _of_one_rule(texts)
+    return {before + column + _encoded_score(score) + after for columns, score in found for column in columns}
 
 
-def beginnings(clause: Clause) -> list[bytes]:
-    """List how the column of the term begins in the entries of the words that a clause selects."""
-    found = [] if clause.term is None else [_beginning(f"{clause.term[:_KEPT_CHARACTERS]} ")]
-    if clause.spelling is not None:
-        word, end = clause.spelling[:_KEPT_CHARACTERS], b"" if clause.is_prefix else END_OF_TERM
-        found += [_beginning(word)] if clause.is_prefix else [_beginning(f"{word} "), _beginning(f"{word}!")]
-        cuts = range(max(_TERM_MIN, len(word) - _ENDING_MAX), len(word))
-        found += [_beginning(f"{word[:cut]} {word[cut:]}") + end for cut in cuts]
+def beginnings(clause: Clause, index: Index, search: TextSearch) -> list[bytes]:
+    """List how the column of the term begins in the entries of the words that a clause of this search selects."""
+    found: list[bytes] = []
+    signs = ' "' if search.has_own_words else " "
+    for one in clause.alternatives:
+        if one.term is not None and not one.term.endswith(STOP):
+            term = one.term[:_KEPT_CHARACTERS]
+            found += [_beginning(term + sign) for sign in signs]
+            found += [_beginning(f"#{term} ")] if has_own_words(index) and not search.has_own_words else []
+        if one.spelling is not None:
+            word, end = one.spelling[:_KEPT_CHARACTERS], b"" if one.is_prefix else END_OF_TERM
+            found += [_beginning(word)] if one.is_prefix else [_beginning(word + sign) for sign in f"{signs}!"]
+            cuts = range(max(_TERM_MIN, len(word) - _ENDING_MAX), len(word))
+            found += [_beginning(f"{word[:cut]} {word[cut:]}") + end for cut in cuts]
     return found
 
 
 def has_exact_entries(clause: Clause) -> bool:
     """Whether `beginnings` has no other words than those of the clause. Entries keep only the start of a long word."""
-    return max(len(clause.term or ""), len(clause.spelling or "")) < _KEPT_CHARACTERS
+    return all(max(len(one.term or ""), len(one.spelling or "")) < _KEPT_CHARACTERS for one in clause.alternatives)
+
+
+def _of_one_rule(texts: Sequence[Text]) -> Iterator[tuple[tuple[bytes, ...], float]]:
+    scores, words = vocabulary(texts)
+    for term, spelling, is_stop_word in each(words):
+        if not is_stop_word:
+            yield _columns(term[:_KEPT_CHARACTERS], spelling[:_KEPT_CHARACTERS], True), scores[term]
+
+
+def _of_both_rules(texts: Sequence[Text]) -> Iterator[tuple[tuple[bytes, ...], float]]:
+    of_text, (scores, words) = vocabulary(texts).scores, search_vocabulary(texts)
+    for term, spelling, _ in each(words):
+        score, kept = scores[term], None if term.endswith(STOP) else term[:_KEPT_CHARACTERS]
+        yield _columns(kept, spelling[:_KEPT_CHARACTERS], of_text.get(term) == score), score
+    for term, score in each(of_text.items()):
+        if scores.get(term) != score:
+            yield (encode_key(f"#{term[:_KEPT_CHARACTERS]} "),), score
 
 
 @lru_cache(maxsize=20_000)
-def _columns(term: str, spelling: str) -> tuple[bytes, ...]:
+def _columns(term: str | None, spelling: str, is_shared: bool) -> tuple[bytes, ...]:
+    """A stop word has no `term`."""
+    second = encode_key(f"{spelling}!")
+    if term is None:
+        return (second,)
+    if not is_shared:
+        return (encode_key(f'{term}"'),) if spelling == term else (encode_key(f'{term}"'), second)
     ending = spelling[len(term) :]
     if spelling == term or (spelling.startswith(term) and len(term) >= _TERM_MIN and len(ending) <= _ENDING_MAX):
         return (encode_key(f"{term} {ending}"),)
-    return encode_key(f"{term} "), encode_key(f"{spelling}!")
+    return encode_key(f"{term} "), second
 
 
 @lru_cache(maxsize=4_096)

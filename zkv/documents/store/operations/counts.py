@@ -110,7 +110,8 @@ def _count_matches(matches: Matches) -> Steps[int]:
 def _count_entries(state: StoreState, matches: Matches, most: int | None, opened: OpenCollection) -> Steps[int | None]:
     """Count the matching documents by index entries alone. The count may stop once it has reached `most`.
 
-    Returns None if the entries do not express the whole filter, or if many documents have expired.
+    Returns None if the entries do not express the whole filter, if many documents have expired, or if
+    a search has few documents to test.
     """
     plan = yield from matches.covered_plan(opened.collection)
     if plan is None:
@@ -138,7 +139,8 @@ def _entries_in(
     if can_count(state, opened, plan):
         return (yield from count_entries(state, opened, plan, most))
     sources = plan._replace(is_sorted=False).entries(opened, state.run_all)
-    return max((yield from state.run_all([source.count(most) for source in sources])))  # they count together
+    found = max((yield from state.run_all([source.count(most) for source in sources])))  # they count together
+    return None if sources[0].has_guessed else found
 
 
 def _total(state: StoreState, namespace: Namespace) -> Steps[int | None]:

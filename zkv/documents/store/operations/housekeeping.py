@@ -52,8 +52,10 @@ def _names(state: StoreState, rotation: Rotation | None) -> Steps[list[Collectio
     return state.catalogue.all_names() if rotation is None else rotation.next_names()
 
 
-def _has_builds(collection: Collection, *, renews: bool) -> bool:
-    return not all(index.is_ready for index in collection.indexes) or (renews and bool(rebuilds.outdated(collection)))
+def _has_builds(collection: Collection, *, renews: bool) -> Steps[bool]:
+    if not all(index.is_ready for index in collection.indexes):
+        return True
+    return renews and bool((yield from rebuilds.outdated(collection)))
 
 
 def _build(state: StoreState, listed: Collection, *, renews: bool) -> Steps[None]:
@@ -67,9 +69,12 @@ def _build(state: StoreState, listed: Collection, *, renews: bool) -> Steps[None
 def _with_builds(names: Sequence[Collection], *, renews: bool) -> Steps[list[Collection]]:
     """Select the collections that have builds, by one read of their index rows. If that read fails, select all."""
     keys = index_row_keys([collection.roots[0] for collection in names])
+    found: list[Collection] = []
     try:
         rows = yield from read_rows(keys)
-        found = [(collection, rows[key]) for collection, key in zip(names, keys, strict=True)]
-        return [one for one, row in found if row and _has_builds(with_indexes(one, row.value, ()), renews=renews)]
+        for one, key in zip(names, keys, strict=True):
+            if (row := rows[key]) and (yield from _has_builds(with_indexes(one, row.value, ()), renews=renews)):
+                found.append(one)
     except (ZkvError, *OF_MALFORMED_ROWS):
         return list(names)
+    return found

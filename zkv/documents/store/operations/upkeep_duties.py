@@ -16,6 +16,7 @@ from zkv.documents.store.catalogue.catalogue import read_rows
 from zkv.documents.store.catalogue.leases import Lease
 from zkv.documents.store.catalogue.rotation import Rotation
 from zkv.documents.store.catalogue.state import StoreState
+from zkv.documents.store.index_builds.text_forms import finished_protocol
 from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.keys import CATALOGUE_NAMES, name_key
 from zkv.documents.store.layout.parallel import each
@@ -50,6 +51,7 @@ class Upkeep:
         self._partitions: list[str] = []  # of the apps that have tenants, and whose leases this process has
         self._with_tenants: list[str] = []
         self._renewed: set[str] = set()  # partitions
+        self._finished = 0  # the protocol for which they were renewed
         names = CATALOGUE_NAMES if app is None else name_key(app, "")
         schedule = ExpirySchedule(names)
         builds, outputs = Rotation(limits.TIDIED_COLLECTIONS, names), Rotation(limits.TIDIED_COLLECTIONS, names)
@@ -110,7 +112,10 @@ class Upkeep:
         """Rebuild the indexes that an older library has built. No worker does that.
 
         A new gateway can have brought a newer library, so it looks once at all collections. Later indexes have records.
+        It looks again when an upgrade is finished.
         """
+        if self._with_tenants and (finished := (yield from finished_protocol())) > self._finished:
+            self._finished, self._renewed = finished, set()
         partitions = [one for app in self._with_tenants for one in apps.partitions(app)]
         unseen = [one for one in partitions if one not in self._renewed]
         yield from each([tenant_upkeep.renew_recorded(self._state, partitions), *map(self._renew_in, unseen)])

@@ -26,6 +26,7 @@ from zkv.documents.store.planning.min_max import Bounds, Hint, key_range
 from zkv.documents.store.planning.natural_order import NATURAL, NaturalOrder, natural_direction
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.special_indexes import OFFERS, OWN_PLANS, Spec
+from zkv.documents.store.planning.text_plans import may_follow_order
 from zkv.documents.store.sources.bson_prefilters import raw_test
 from zkv.documents.store.sources.capped_source import InsertionOrder
 from zkv.documents.store.sources.entry_prefilters import EntryTest
@@ -76,7 +77,9 @@ def make_plans(
     """
     for own_plan in OWN_PLANS:
         if (own := own_plan(collection, spec, sort, hint, collation)) is not None:
-            return [own]
+            is_open = has_limit and may_follow_order(own, spec, sort)
+            others = _choices(without_hidden(collection.indexes), spec, sort, collation) if is_open else []
+            return [own, *[one.plan for one in others if one.plan.is_sorted]]
     if hint or NATURAL in sort:
         plans = [_prescribed_plan(collection, spec, sort, hint, collation)]
     else:

@@ -67,7 +67,8 @@ def distinct_plan(
     paths = (wanted,) if isinstance(wanted, str) else wanted.paths
     usable = [one for one in without_hidden(collection.usable_indexes) if is_readable(one)]
     whole = [one for one in usable if one.partial_filter is None and not one.kind]
-    if spec and isinstance(wanted, Firsts) and plans[0].is_covered:  # the best index for the filter can lack the order
+    is_covered = plans[0].is_covered and plans[0].scans[0].by.kind != "text"  # a search takes no hint
+    if spec and isinstance(wanted, Firsts) and is_covered:  # the best index for the filter can lack the order
         plans = [
             make_plans(collection, spec, {}, one, collation, has_limit=False)[0] for one in whole if not one.is_sparse
         ]

@@ -11,6 +11,7 @@ from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.sources.bson_prefilters import RawTest
 from zkv.documents.store.sources.chained_source import ChainedSource
 from zkv.documents.store.sources.combined_source import CombinedSource, SortKey
+from zkv.documents.store.sources.common_entries import CommonEntries
 from zkv.documents.store.sources.dropped_collection_checks import OpenCollection
 from zkv.documents.store.sources.large_documents import CompleteSource
 from zkv.documents.store.sources.merged_entries import MergedEntries, merged_scans
@@ -60,7 +61,8 @@ class Plan(NamedTuple):
     - `is_bounded`: the query has `min` or `max`.
     - `raw_test`: a prefilter for the scan of `of_ids`. Documents that fail it are not decoded.
     - `passes`: how often an unsorted plan reads its index entries. Each document still comes once.
-    - `ranked`: a way to read only the best or the common documents of `scans`, which are those of a text index.
+    - `ranked`: a way to read only the best documents of `scans`, which are those of a text index.
+    - `common`: further scans of such an unsorted plan. Each has all matches, so the plan reads their intersection.
     """
 
     reader: Reader | None = None
@@ -76,6 +78,7 @@ class Plan(NamedTuple):
     raw_test: RawTest | None = None
     passes: int = 1
     ranked: RankedScans | None = None
+    common: tuple[Scan, ...] = ()
 
     @property
     def indexes(self) -> Sequence[Index]:
@@ -85,6 +88,7 @@ class Plan(NamedTuple):
         scans = [scan for plan in (self, *self.parts) for scan in plan.scans]
         if self.ranked is not None:
             scans += self.ranked.filters
+        scans += self.common
         return tuple({scan.by.number: scan.by for scan in scans}.values())
 
     @property
@@ -94,7 +98,7 @@ class Plan(NamedTuple):
 
     def lists_results(self, *, has_sort: bool) -> bool:
         """Whether the index entries alone tell which documents match, and in which order."""
-        return self.is_covered and self.reader is None and (self.is_sorted or not has_sort)
+        return self.is_covered and self.reader is None and not self.common and (self.is_sorted or not has_sort)
 
     @property
     def tests_entries(self) -> bool:
@@ -146,6 +150,9 @@ class Plan(NamedTuple):
 
     def entries(self, opened: OpenCollection, run_all: RunAll) -> list[IndexSource]:
         """Create a source of the `scans` for each bucket. Each document comes from only one of them."""
+        if self.common:
+            scans = [self.scans, *[(scan,) for scan in self.common]]
+            return [CommonEntries(opened, [Plan(scans=one).entries(opened, run_all) for one in scans], run_all)]
         is_ordered = self.is_sorted or self.is_bounded
         if is_ordered and (len(self.scans) > 1 or self.scans[0].skipped):
             begin: Callable[..., IndexSource] = merged_scans
@@ -171,7 +178,7 @@ class Plan(NamedTuple):
         return sources
 
     def _in_passes(self, opened: OpenCollection, run_all: RunAll) -> Source:
-        once = self._replace(passes=1, ranked=None)
+        once = self._replace(passes=1, ranked=None, common=())
         passes = [[] if self.parts else once.entries(opened, run_all) for _ in range(self.passes)]
         for entries in passes[1:]:
             for source in entries:
@@ -182,7 +189,7 @@ class Plan(NamedTuple):
     def _by_entries(
         self, opened: OpenCollection, entries: IndexSource, order: SortKey | None, recent: RecentEntries | None
     ) -> Source:
-        first, *others = self.scans
+        first, *others = *self.scans, *self.common
         if self.is_sorted or self.is_bounded:
             return OrderedSource(CompleteSource(opened, entries), entries, self.scans, order)
         if recent is not None and not others and len(first.ranges) == 1 and not first.by.is_multikey:

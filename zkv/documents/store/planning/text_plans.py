@@ -9,7 +9,7 @@ from zkv.documents.collation import Collation, without_strings
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each
 from zkv.documents.query import intervals
-from zkv.documents.store.catalogue.index_library_versions import is_ranked, is_readable
+from zkv.documents.store.catalogue.index_library_versions import has_own_words, is_ranked, is_readable
 from zkv.documents.store.indexes.companions import without_hidden
 from zkv.documents.store.indexes.ranked_text import beginnings, has_exact_entries, with_score_column
 from zkv.documents.store.indexes.text import TERM, TEXT
@@ -22,7 +22,7 @@ from zkv.documents.store.sources.ranked_source import RankedScans
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.text.clauses import Clause
 from zkv.documents.text.fields import TextFields
-from zkv.documents.text.scores import SCORE_FIELD, sorts_by_score
+from zkv.documents.text.scores import SCORE_FIELD, sorts_by_score, uses_score
 from zkv.documents.text.search import TextSearch, is_required, search_of
 from zkv.documents.values import encode_key
 
@@ -49,7 +49,7 @@ def text_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collat
     index = next((one for one in collection.ready_indexes if one.kind == TEXT.name), None)
     if index is None or index.options.get("hidden"):
         raise no_text_index()
-    search.use(TextFields(index.options))
+    search.use(TextFields(index.options), has_own_words=has_own_words(index))
     _require_prefix(index, spec)
     by_bytes = spec if collation is None else without_strings(spec)
     if not has_all(index, by_bytes):
@@ -60,10 +60,13 @@ def text_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collat
         return _NOTHING
     if not is_ranked(index):
         return _plain_plan(index, by_bytes, search.clauses)
-    plan = _ranked_plan(index, by_bytes, search.clauses, is_by_score=sorts_by_score(sort))
-    if plan.ranked is None or len(spec) == 1:
-        return plan
-    return plan._replace(ranked=plan.ranked._replace(filters=_filters(collection, by_bytes)))
+    return _ranked_plan(collection, index, by_bytes, search, sort, is_whole=collation is None)
+
+
+def may_follow_order(plan: Plan, spec: Spec, sort: Spec) -> bool:
+    """Whether an index in the order of the sort can reach the first results of a search box sooner than this plan."""
+    search = search_of(spec) if plan.scans and sort and not uses_score(sort) else None
+    return search is not None and any(clause.is_required for clause in search.clauses)
 
 
 def _plain_plan(index: Index, spec: Spec, clauses: Sequence[Clause]) -> Plan:
@@ -75,10 +78,13 @@ def _plain_plan(index: Index, spec: Spec, clauses: Sequence[Clause]) -> Plan:
     return Plan(scans=(Scan(index, found.ranges),)) if found.ranges else _NOTHING
 
 
-def _ranked_plan(index: Index, spec: Spec, clauses: Sequence[Clause], *, is_by_score: bool) -> Plan:
-    """Plan on a ranked index. The `scans` have all matches, and `ranked` is set if it can read fewer documents."""
+def _ranked_plan(
+    collection: Collection, index: Index, spec: Spec, search: TextSearch, sort: Spec, *, is_whole: bool
+) -> Plan:
+    """Plan on a ranked index. The `scans` have all matches. `is_whole`: `spec` has all conditions of the filter."""
     columns, place = with_score_column(index), index.fields.index((TERM, False))
-    found = _use(columns, {**spec, TERM: ""})
+    others, clauses = {name: condition for name, condition in spec.items() if name != "$text"}, search.clauses
+    found = _use(columns, {**others, TERM: ""})
     if not found.ranges:
         return _NOTHING
     if found.points <= place or len(found.ranges[0].low) >= WHOLE_LENGTH_MAX:  # the place of the term is unknown
@@ -86,16 +92,22 @@ def _ranked_plan(index: Index, spec: Spec, clauses: Sequence[Clause], *, is_by_s
     before, later_fields = found.ranges[0].low.removesuffix(encode_key("")), len(index.fields) - place - 1
 
     def scan_of(some: Sequence[Clause]) -> Scan:
-        lows = [before + one for clause in each(some) for one in beginnings(clause)]
+        lows = [before + one for clause in each(some) for one in beginnings(clause, index, search)]
         return Scan(index, joined(KeyRange(low, low + b"\xff") for low in each(lows)), test=found.test)
 
     required = [clause for clause in clauses if clause.is_required]
-    plan = Plan(scans=(scan_of(required[:1] or clauses),))
-    can_rank = (required or len(clauses) <= _UNITED_MAX) and all(map(has_exact_entries, clauses))
-    if not can_rank or not (is_by_score or required):
+    plan, has_exact_words = Plan(scans=(scan_of(required[:1] or clauses),)), all(map(has_exact_entries, clauses))
+    uses = _other_indexes(collection, others) if others else []
+    filters = tuple([Scan(use.by, use.ranges, test=use.test) for use in uses])
+    if sorts_by_score(sort) and has_exact_words and (required or len(clauses) <= _UNITED_MAX):
+        scans = [scan_of([one])._replace(skipped=len(before), skipped_fields=later_fields) for one in clauses]
+        ranked = RankedScans(tuple(zip(scans, [one.is_required for one in clauses], strict=True)), filters)
+        return plan._replace(ranked=ranked)
+    if not required:
         return plan
-    scans = [scan_of([one])._replace(skipped=len(before), skipped_fields=later_fields) for one in clauses]
-    return plan._replace(ranked=RankedScans(tuple(zip(scans, [one.is_required for one in clauses], strict=True))))
+    has_all_conditions = is_whole and "$text" in spec and any(use.is_exact and not use.test for use in (found, *uses))
+    is_exact = has_all_conditions and has_exact_words and search.sufficient_clauses() == [required]
+    return plan._replace(common=(*[scan_of([one]) for one in required[1:]], *filters), is_exact=is_exact)
 
 
 def _use(index: Index, spec: Spec) -> IndexUse:
@@ -104,12 +116,12 @@ def _use(index: Index, spec: Spec) -> IndexUse:
     return found
 
 
-def _filters(collection: Collection, spec: Spec) -> tuple[Scan, ...]:
-    """Return scans of the ordinary indexes that the other conditions limit most."""
+def _other_indexes(collection: Collection, spec: Spec) -> list[IndexUse]:
+    """Return the ordinary indexes that the other conditions limit most."""
     indexes = [one for one in without_hidden(collection.usable_indexes) if not one.kind and one.collation is None]
     uses = [use for one in indexes if (use := use_index(one, spec, {})) and (use.points or use.is_limited)]
     uses.sort(key=lambda use: (use.points, use.is_limited), reverse=True)
-    return tuple([Scan(use.by, use.ranges, test=use.test) for use in uses[:_FILTERS_MAX]])
+    return uses[:_FILTERS_MAX]
 
 
 def no_text_index() -> DocumentError:

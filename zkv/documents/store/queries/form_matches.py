@@ -186,6 +186,8 @@ class FormMatches(Matches):
             is_one_batch = plan.reader is not None and 0 < query.limit <= limits.FIRST_PAGE_ROWS
             if not (query.sort and plan.is_sorted) and not is_one_batch and not self._state.is_at_one_moment:
                 plan = safe_from_rewrites(plan, self._present)
+        if self._absent and self._search is not None:  # an entry can have a word that the caller does not see
+            plan = plan._replace(is_exact=False)
         if settled := [*self._present, *self._absent]:
             risks.guards = [guard for guard in risks.guards if guard.deviation not in settled]
             risks.lacking = [one for one in risks.lacking if one[0] not in settled]

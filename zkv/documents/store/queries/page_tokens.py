@@ -27,11 +27,19 @@ _SCORE: Final = {"$meta": "textScore"}  # in a projection, it adds a field and h
 _UNORDERED: Final = ("$in", "$nin", "$all")  # their values often come from a set, whose order differs by process
 
 
+class Head(NamedTuple):
+    """A page has ended among the reordered matches of a search, at one with this `distance`: see `close_pages`."""
+
+    distance: int
+    edge: Position
+
+
 class PageEnd(NamedTuple):
     """Where a page has ended. `ties` is the direction of TIES, which all pages of the query keep."""
 
     ties: int
     position: Position
+    head: Head | None = None
 
 
 class PageTokens:
@@ -50,8 +58,8 @@ class PageTokens:
 
     def write(self, end: PageEnd, uuid: bytes) -> str:
         """Return the token for the page after this end."""
-        values = [end.position[path] for path in self._paths]
-        return self._text(encode({"t": end.ties, "v": [[] if one is MISSING else [one] for one in values]}), uuid)
+        head = {} if end.head is None else {"d": end.head.distance, "e": self._values(end.head.edge)}
+        return self._text(encode({"t": end.ties, "v": self._values(end.position), **head}), uuid)
 
     def read(self, token: object, uuid: bytes) -> PageEnd:
         """Return the end that `write` was given. Raises InvalidPageToken."""
@@ -62,11 +70,18 @@ class PageTokens:
             fields = decode(content) if self._text(content, uuid) == token else {}
         except ValueError, DocumentError:
             fields = {}
-        ties, values = fields.get("t"), fields.get("v")
-        if type(ties) is not int or ties not in (1, -1) or not self._are_values(values):
+        ties, values, distance = fields.get("t"), fields.get("v"), fields.get("d")
+        is_head_valid = distance is None or (type(distance) is int and self._are_values(fields.get("e")))
+        if type(ties) is not int or ties not in (1, -1) or not self._are_values(values) or not is_head_valid:
             raise InvalidPageToken("the token is damaged, or belongs to another collection, filter, sort or collation")
-        position = {path: one[0] if one else MISSING for path, one in zip(self._paths, fields["v"], strict=True)}
-        return PageEnd(ties, position)
+        head = None if distance is None else Head(distance, self._position(fields["e"]))
+        return PageEnd(ties, self._position(fields["v"]), head)
+
+    def _values(self, position: Position) -> list[list[Any]]:
+        return [[] if position[path] is MISSING else [position[path]] for path in self._paths]
+
+    def _position(self, values: list[list[Any]]) -> Position:
+        return {path: one[0] if one else MISSING for path, one in zip(self._paths, values, strict=True)}
 
     def _are_values(self, values: object) -> bool:
         return type(values) is list and len(values) == len(self._paths) and all(type(one) is list for one in values)

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from zkv.documents.query import Filter
 from zkv.documents.slow_queries import GROUPED_MIN, READ_PER_RESULT_MIN, SlowQuery, indexable
-from zkv.documents.store.catalogue.index_library_versions import awaits_ranking
+from zkv.documents.store.catalogue.index_library_versions import is_ranked
 from zkv.documents.store.catalogue.state import StoreState
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.stored_documents import Stored
@@ -62,6 +62,7 @@ def report_slow(
         if counts.has_sorted and query.limit:  # an index in that order would stop at the limit
             is_avoidable = is_avoidable or counts.matched >= 2 * (query.skip + query.limit)
         name, is_collated = str(collection.namespace), query.collation != collection.collation
-        is_unranked = search_of(query.filter) is not None and any(map(awaits_ranking, collection.indexes))
+        texts = [one for one in collection.indexes if one.kind == "text" and not (one.is_unique or one.failed_renewal)]
+        is_unranked = search_of(query.filter) is not None and not all(map(is_ranked, texts))
         described = name, query.filter, query.given_sort, query.skip, counts.examined, counts.found, keys
         report(SlowQuery(*described, is_avoidable, is_collated, is_large_group, is_unranked, lacks_copy))

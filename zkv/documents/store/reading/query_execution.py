@@ -10,7 +10,9 @@ from typing import Any
 
 from zkv.documents.errors import DocumentError
 from zkv.documents.meter import each, tick
+from zkv.documents.query.sort import TIES
 from zkv.documents.query.used_paths import Paths, filter_paths, sort_paths, united
+from zkv.documents.search.order import REORDERED
 from zkv.documents.slow_queries import READ_MIN
 from zkv.documents.store.catalogue.expiry import Expiry, can_expire
 from zkv.documents.store.catalogue.index_library_versions import require_readable
@@ -26,6 +28,7 @@ from zkv.documents.store.planning.page_starts import from_position
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.text_plans import no_text_index, with_scores
 from zkv.documents.store.reading.best_matches import BestMatches
+from zkv.documents.store.reading.close_matches import closest_first, reordering
 from zkv.documents.store.reading.entry_tallies import can_skip, skip_entries
 from zkv.documents.store.reading.expired_entries import begin_expiry, live_documents
 from zkv.documents.store.reading.index_gain import Counts, IndexGain, report_slow
@@ -51,6 +54,7 @@ from zkv.documents.store.sources.dropped_collection_checks import (
 )
 from zkv.documents.store.sources.sources import IndexSource, Source
 from zkv.documents.text.scores import sorts_by_score
+from zkv.documents.text.search import TextSearch
 from zkv.errors import ZkvError
 
 
@@ -81,6 +85,7 @@ class Matches(PlanChoice):
     _found = _matched = 0  # documents that were returned, and that have passed the filter
     _gain: IndexGain | None = None
     _source: Source | None = None
+    _before_filter: SortPrefilter | None = None
     _sorted: SortedDocuments | None = None
 
     def __init__(self, state: StoreState, namespace: Namespace, query: Query, *, is_valid: bool = False) -> None:
@@ -242,7 +247,7 @@ class Matches(PlanChoice):
 
     def _begin_plan(self, opened: OpenCollection, rest: Plan | None = None) -> None:
         assert self.plan is not None
-        indexes = self.plan.indexes
+        indexes, self._before_filter = self.plan.indexes, None
         for index in indexes:
             if index not in opened.collection.indexes:
                 raise DroppedIndex  # or changed, since the plans were listed
@@ -406,7 +411,8 @@ class Matches(PlanChoice):
         read, self._opened.passed = len(found) + self._opened.passed, 0
         self._count_read(read)
         if self.plan.needs_filter:
-            page, found = found, self._matching(found)
+            page, prefilter = found, self._before_filter
+            found = self._matching(page if prefilter is None else prefilter.candidates(page))
             if 2 * self._examined >= READ_MIN and 2 * len(found) < read:
                 self._judge_page(page, read - len(page))
         self._matched += len(found)
@@ -448,10 +454,12 @@ class Matches(PlanChoice):
     def _sort(self) -> Steps[SortedDocuments | None]:
         """Read all matching documents and sort them. Returns None if the contest has switched to another plan."""
         most = self._left + self._skip if self._left is not None else None
-        found, prefilter = SortedDocuments(most, self._state.disk), SortPrefilter(self._query, most)
         if self._search is not None and sorts_by_score(self._query.sort):
-            return (yield from self._sort_by_score(found, BestMatches(self._search, self._query, most)))
+            return (yield from self._sort_by_score(self._search, most))
         assert self._ties is not None
+        found, prefilter = SortedDocuments(most, self._state.disk), SortPrefilter(self._query, most)
+        if self._search is not None:  # the test of a text costs more than its read, so few documents get it
+            self._before_filter = SortPrefilter(self._query, most, self._is_result)
         while not self.is_finished:
             page = prefilter.candidates((yield from self._filtered_page(limits.PAGE_ROWS)))
             found.add(page, with_ties(self.sort_keys(page), page, self._ties[1]))
@@ -459,12 +467,21 @@ class Matches(PlanChoice):
                 return None
         return found
 
-    def _sort_by_score(self, found: SortedDocuments, best: BestMatches) -> Steps[SortedDocuments]:
-        """Read only the matches that can be among the results, if the source tells that. A search has no contest."""
+    def _is_result(self, stored: Stored) -> bool:
+        """Whether `_filtered_page` returns a document that the source has read."""
+        return self._is_match(stored) and (self._progress is None or bool(self._progress.new([stored])))
+
+    def _sort_by_score(self, search: TextSearch, most: int | None) -> Steps[SortedDocuments]:
+        """Read only the matches that can be among the results, if the source tells that. There is no contest."""
         assert self._opened is not None
+        reorders = TIES not in self._query.sort and reordering(self._query) is not None  # a page does that itself
+        most = max(most, REORDERED) if most is not None and reorders else most
+        found, best = SortedDocuments(most, self._state.disk), BestMatches(search, self._query, most)
         self._page_rows = min(self._page_rows, best.wanted)
         while not self.is_finished:
             page = yield from self._filtered_page(best.wanted)
             found.add(page, with_ties(self.sort_keys(page), page, 1))
             self.is_finished = self.is_finished or best.is_complete_with(page, self._opened.best_unread)
+        if reorders:
+            found.reorder(REORDERED, partial(closest_first, search))
         return found

@@ -3,14 +3,14 @@
 That saves decoding them and computing their sort keys, which a query with a limit needs for only a few.
 """
 
-from collections.abc import Callable, Sequence
-from itertools import compress, repeat
+from collections.abc import Callable, Iterable, Sequence
+from itertools import compress, islice, repeat
 from operator import gt, itemgetter, lt
 from struct import unpack
 from typing import Any, Final
 
 from zkv.documents.collation.scopes import is_ambient
-from zkv.documents.meter import tick
+from zkv.documents.meter import each, tick
 from zkv.documents.query.used_paths import sort_paths
 from zkv.documents.store.layout.bson_codec import decode_joined, enclosed
 from zkv.documents.store.layout.field_cutting import Column, column
@@ -47,9 +47,12 @@ class SortPrefilter:
     Invariant: a document is dropped only if `wanted` others that were passed on have a strictly better value of the
     same BSON type. So values of different types are never compared, and the sort alone decides ties. `_best` has these
     values in order, by type.
+
+    With `is_match`, the pages can have other documents too. It tests only those that would be among the best.
     """
 
-    def __init__(self, query: Query, wanted: int | None) -> None:
+    def __init__(self, query: Query, wanted: int | None, is_match: Callable[[Stored], bool] | None = None) -> None:
+        self._is_match = is_match
         sort = query.given_sort
         self._path, direction = next(iter(sort.items()), ("", 1))
         self._is_descending = direction == -1
@@ -71,7 +74,7 @@ class SortPrefilter:
         for _ in range(_LAYOUTS_MAX):
             tick()
             read = column(contents, self._path.encode(errors="surrogatepass"))
-            for place in self._beaten(read) if read is not None else ():
+            for place in self._beaten(read, page, unread) if read is not None else ():
                 passes[unread[place]] = False
             done = read.places if read is not None else [0]
             if len(unread) - len(done) < _DOCUMENTS_MIN:
@@ -80,15 +83,23 @@ class SortPrefilter:
             contents = [page.contents[place] for place in unread]
         return found if all(passes) else page.only(passes)
 
-    def _beaten(self, read: Column) -> Sequence[int]:
-        """Add the values of a column to the best ones, and return the places of those that are worse than enough."""
+    def _beaten(self, read: Column, page: Sequence[Stored], unread: Sequence[int]) -> Sequence[int]:
+        """Add the values of a column to the best ones, and return the places of those that are worse than enough.
+
+        The column has the documents of the page that are at the places in `unread`.
+        """
         kind = read.head[0]
         if kind not in _READERS or not self._is_seen_as_stored(read):
             return ()
         values, best = _READERS[kind](read.values), self._best.setdefault(kind, [])
         is_better, is_worse = (gt, lt) if self._is_descending else (lt, gt)  # both are false for NaN
-        rivals = compress(values, map(is_better, values, repeat(best[-1]))) if len(best) == self._wanted else values
-        best += [one for one in rivals if (len(one) <= _TEXT_BYTES_MAX if kind == _STRING else one == one)]
+        pairs: Iterable[tuple[Any, int]] = zip(values, read.places, strict=True)
+        pairs = compress(pairs, map(is_better, values, repeat(best[-1]))) if len(best) == self._wanted else pairs
+        rivals = [one for one in pairs if (len(one[0]) <= _TEXT_BYTES_MAX if kind == _STRING else one[0] == one[0])]
+        if (is_match := self._is_match) is not None:
+            rivals.sort(reverse=self._is_descending)
+            rivals = list(islice((one for one in each(rivals) if is_match(page[unread[one[1]]])), self._wanted))
+        best += map(itemgetter(0), rivals)
         best.sort(reverse=self._is_descending)
         del best[self._wanted :]
         return list(compress(read.places, map(is_worse, values, repeat(best[-1])))) if len(best) == self._wanted else ()

@@ -1,7 +1,7 @@
 """Sorts the documents of a query page by page, so that no step blocks the other operations of the process."""
 
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain, islice
 from typing import Any
 
 from zkv.documents.aggregation.stages.selecting import SORT_MEMORY
@@ -34,6 +34,12 @@ class SortedDocuments:
                 stored.forget_document()
                 sorter.add(key, stored)
         self.left = self._sorter.count if self._most is None else min(self._sorter.count, self._most)
+
+    def reorder(self, count: int, places: Callable[[Sequence[Stored]], Iterable[int]]) -> None:
+        """Give the first `count` documents the order of their `places`. All documents must have been added."""
+        rest = self._sorter.items()
+        first = list(islice(rest, min(count, self.left)))
+        self._sorted = chain(map(first.__getitem__, places(first)), rest)
 
     def take(self, wanted: int) -> list[Stored]:
         """Remove and return the next `wanted` documents in order, or fewer at the end or above limits.PAGE_BYTES.

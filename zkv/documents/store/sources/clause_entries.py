@@ -3,11 +3,13 @@
 The entries of one spelling in one bucket are a *run*, which descends by score. The runs of a range are unknown at
 first. So a scan explores the range: where its page ends within a run, the next page skips the rest of that run. The
 ranges of a word are close together, and most are empty. So one such scan covers them all, and also skips their gaps.
+Only ranges with different first bytes are far apart, so they get scans of their own.
 """
 
 from bisect import bisect_right
 from collections.abc import Sequence
 from functools import lru_cache
+from itertools import groupby
 from math import nextafter
 from typing import Final
 
@@ -51,7 +53,10 @@ class ClauseEntries:
         rows = max(limits.MERGE_PAGE_ROWS, _FIRST_ROWS // len(opened.buckets))
         prefixes = [opened.collection.entry_prefix(bucket, scan.by) for bucket in opened.buckets]
         self._ends = [end for one in scan.ranges for end in one]
-        self._ranges = [_Range(one + self._ends[0], one + self._ends[-1], len(one), rows) for one in prefixes]
+        near = [list(some) for _, some in groupby(scan.ranges, lambda one: one.low[: scan.skipped + 2])]
+        self._ranges = [
+            _Range(one + some[0].low, one + some[-1].high, len(one), rows) for one in prefixes for some in near
+        ]
 
     @property
     def is_finished(self) -> bool:

@@ -175,6 +175,7 @@ class IndexSource:
     """
 
     needs_only_ids = False
+    has_guessed = False  # it has named documents of which it has not read all entries
 
     def __init__(
         self,
@@ -204,7 +205,12 @@ class IndexSource:
     @property
     def is_finished(self) -> bool:
         """Whether the source has returned all of its documents."""
-        return not self._ranges and not self._unread
+        return not self.has_entries and not self._unread
+
+    @property
+    def has_entries(self) -> bool:
+        """Whether `next_ids` can name further documents."""
+        return bool(self._ranges)
 
     @property
     def seen(self) -> set[bytes]:
@@ -277,7 +283,7 @@ class IndexSource:
         Reading stops once the count has reached `most`, so the result can exceed it. The caller must check the index
         row.
         """
-        while self._ranges and (most is None or len(self._seen) < most):
+        while self.has_entries and (most is None or len(self._seen) < most):
             yield from self.next_ids(min(most or limits.PAGE_ROWS, limits.PAGE_ROWS))
         return len(self._seen)
 

@@ -1,5 +1,9 @@
-"""A search box: `search` beside PostgreSQL with GIN and `ts_rank`, and the cost of a text index for inserts."""
+"""A search box: `search` beside PostgreSQL with GIN and `ts_rank`, and the cost of a text index for inserts.
 
+A process answers from its copy only after many rounds, and never with ZKV_COPIES_MIB=0. No index has the dates.
+"""
+
+from datetime import UTC, datetime, timedelta
 from functools import cache
 from itertools import accumulate
 from random import Random
@@ -10,11 +14,12 @@ from tools.harness.stores import Store
 from tools.survey.documents import by_own_client, ids, in_new_collection
 
 _BEST: Final = 20
+_START: Final = datetime(2026, 1, 1, tzinfo=UTC)
 _TEXT: Final = [("body", "text")]
-_TABLE: Final = """CREATE TABLE note (id int PRIMARY KEY, state text, body text,
+_TABLE: Final = """CREATE TABLE note (id int PRIMARY KEY, state text, body text, at timestamptz,
     words tsvector GENERATED ALWAYS AS (to_tsvector('english', body)) STORED)"""
-_QUERY: Final = f"""SELECT id, state, body FROM note, to_tsquery('english', %s) query
-    WHERE words @@ query AND state = coalesce(%s, state) ORDER BY ts_rank(words, query) DESC LIMIT {_BEST}"""
+_QUERY: Final = f"""SELECT id, state, body, at FROM note, to_tsquery('english', %s) query
+    WHERE words @@ query AND state = coalesce(%s, state) ORDER BY {{}} DESC LIMIT {_BEST}"""
 _SHARES: Final = {"invoice": 0.4, "refund": 0.4, "shipping": 0.05, "zebra": 0.0006}  # of the notes that have the word
 
 
@@ -31,13 +36,17 @@ def notes(count: int) -> list[dict[str, Any]]:
             text += [word] * draw.choice((1, 1, 1, 2, 3)) * (draw.random() < share)
         return " ".join(draw.sample(text, len(text)))
 
-    return [{"_id": n, "state": "open" if draw.random() < 0.1 else "closed", "body": body()} for n in range(count)]
+    found = [{"_id": n, "state": "open" if draw.random() < 0.1 else "closed", "body": body()} for n in range(count)]
+    return [
+        one | {"at": _START + timedelta(minutes=at)}
+        for one, at in zip(found, draw.sample(range(count), count), strict=True)
+    ]
 
 
 @filled
 def _table(store: Store) -> Any:
     store.postgres.execute(_TABLE)
-    with store.postgres.cursor().copy("COPY note (id, state, body) FROM STDIN") as copy:
+    with store.postgres.cursor().copy("COPY note (id, state, body, at) FROM STDIN") as copy:
         for note in notes(store.size * 5 // 2):
             copy.write_row([*note.values()])
     store.postgres.execute("CREATE INDEX ON note USING gin (words)")
@@ -53,6 +62,17 @@ def _collection(store: Store) -> Any:
     return collection
 
 
+def _selected(store: Store, order: str, query: str, state: str | None = None) -> list[int]:
+    return [row[0] for row in _table(store).execute(_QUERY.format(order), (query, state), prepare=False)]
+
+
+def _newest(word: str) -> Row:
+    return {
+        "postgres": lambda store: _selected(store, "at", word),
+        "client": lambda store: ids(_collection(store).search(word).sort("at", -1).page(_BEST).items),
+    }
+
+
 def _search(typed: str, query: str, state: str | None = None) -> Row:
     """The stores rank differently. So they must agree on the number of results, and on the results if these are all."""
 
@@ -61,9 +81,7 @@ def _search(typed: str, query: str, state: str | None = None) -> Row:
 
     filter = {} if state is None else {"state": state}
     return {
-        "postgres": lambda store: answer(
-            [row[0] for row in _table(store).execute(_QUERY, (query, state), prepare=False)]
-        ),
+        "postgres": lambda store: answer(_selected(store, "ts_rank(words, query)", query, state)),
         "client": lambda store: answer(ids(_collection(store).search(typed, filter).page(_BEST).items)),
     }
 
@@ -90,4 +108,5 @@ def rows(size: int) -> dict[str, Row]:
         "a word and a prefix": _search("invoice refu", "invoice & refu:*"),
         "a rare word and a common one": _search("zebra invoice", "zebra & invoice"),
         "a common word and a filter": _search("invoice", "invoice", "open"),
+        "a common word, newest first": _newest("invoice"),
     } | on_each({"mongodb": by_own_client, "client": by_own_client}, _inserts(size // 20))

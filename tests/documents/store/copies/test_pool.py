@@ -2,9 +2,11 @@
 
 import pytest
 
+import zkv
 from tests.documents.store.copies.items import ALL, ITEMS, Items, is_refresh
 from zkv.documents.store.copies import pool
 from zkv.documents.store.copies.copy import KEEP_S
+from zkv.documents.store.copies.words import WordColumn
 from zkv.documents.store.layout import limits
 
 
@@ -119,3 +121,15 @@ def test_a_client_frees_only_its_own_copies():
     own, others = items.copies
     other.free_copies()
     assert (items.copies, items.pool.size, own is others) == ([own], own.size, False)
+
+
+@pytest.mark.parametrize(("name", "is_prepared"), [("items", True), ("others", False)])
+def test_a_search_prepares_the_collections_with_the_same_name(name, is_prepared):
+    items = Items(1, is_eager=False)
+    searched, other = items.copied.items, zkv.Database(items.copied._scope, "second")[name]
+    for one in searched, other:
+        one.create_index([("t", "text")])
+        one.insert_many([{"t": "red"} for _ in range(150)])
+    items.warm(call=searched.search("red").count)
+    assert [other.count_documents({"t": "red"}) for _ in range(20)] == [150] * 20
+    assert (WordColumn in map(type, items.copies[-1].table.columns.values())) == is_prepared

@@ -152,6 +152,8 @@ class _Attempt:
         expiry = (yield from read_expiry(state, collection)) if can_expire(state, collection) else None
         question = Question(matches.query, collection, expiry)
         answer = ask(question)
+        if question.text is not None:
+            self._pool.note_search(account, question.columns[question.text])
         budget = _UNLIMITED if self._pool.is_eager else min(max(account.usual, costs.QUERY), costs.STEP)
         lacking = [one for name, one in question.columns.items() if copy.table.column(name) is None]
         if lacking and copy.table.cost_to_build(lacking) > budget:

@@ -39,18 +39,19 @@ class Account:
     - `balance`: what the copy may still cost beyond its savings.
     - `wishes`: the columns that queries have lacked, and whether each is worth building. `credit` is for these.
     - `is_funded`: the savings of other copies have paid for this one.
+    - `expects_search`: the copy may still get the column of a search in another collection with this `name`.
     - `refusal`: why the collection has no copy, if that is likely to last.
     """
 
-    def __init__(self, owner: object) -> None:
-        self.owner = owner
+    def __init__(self, owner: object, name: str) -> None:
+        self.owner, self.name = owner, name
         self.copy: Copy | None = None
         self.spent = self.queries = self.since = self.used = self.size = self.balance = self.credit = 0
         self.billed_upkeep = self.billed_investment = 0
         self.usual, self.load_cost, self.patience = costs.QUERY, costs.BEGIN, 1
         self.wishes: dict[Hashable, tuple[Definition, bool]] = {}
         self.refusal = ""
-        self.is_funded = False
+        self.is_funded = self.expects_search = False
         self.wishes_seen = 0
 
 
@@ -75,6 +76,7 @@ class Pool:
         self._lock, self._on_copy = lock, on_copy
         self._accounts: dict[tuple[object, Namespace], Account] = {}  # the least recently used first
         self._holders: dict[Account, None] = {}  # those with a copy, in the same order
+        self._searched: dict[str, Definition] = {}  # the last column of words, by the name of the collection
         self._surplus = 0  # what the copies have saved, less what they have funded
         self._turn = 0  # counts the queries
 
@@ -82,7 +84,7 @@ class Pool:
         """Return the account for a query that begins now."""
         with self._lock:
             self._turn += 1
-            account = self._accounts.pop((owner, namespace), None) or Account(owner)
+            account = self._accounts.pop((owner, namespace), None) or Account(owner, namespace.collection)
             self._accounts[owner, namespace], account.used = account, self._turn
             if account.copy is None:
                 trim(self._accounts, limits.CACHED_COLLECTIONS)
@@ -112,7 +114,7 @@ class Pool:
             elif self._is_due(account) and self._make_room(account):
                 account.copy, account.refusal = Copy(collection, self._lock, copies.timeout_s, copies.around), ""
                 account.balance, account.billed_upkeep, account.billed_investment = load_cost, 0, 0
-                account.is_funded = account.queries <= QUERIES_MIN
+                account.is_funded, account.expects_search = account.queries <= QUERIES_MIN, True
                 self._holders[account] = None
                 self.size += size
         if account.copy is not None:
@@ -134,8 +136,19 @@ class Pool:
             account.credit += _WISH_FACTOR * cost
             return are_wanted
 
+    def note_search(self, account: Account, words: Definition) -> None:
+        """Note the column of a search. A program that searches one tenant is likely to search the others too."""
+        with self._lock:
+            self._searched[account.name] = words
+            trim(self._searched, _WISHES_MAX)
+
     def wished(self, account: Account, copy: Copy) -> list[Definition]:
-        """Return the next columns that a query of the copy should help to build."""
+        """Return the next columns that a query of the copy should help to build. Only savings pay for a guess."""
+        if account.expects_search and (words := self._searched.get(account.name)) is not None:
+            with self._lock:
+                if (cost := copy.table.cost_to_build([words])) <= self._surplus:
+                    account.wishes[words.name], account.expects_search = (words, True), False
+                    account.credit, self._surplus = account.credit + cost, self._surplus - cost
         if not account.wishes:
             return []
         with self._lock:

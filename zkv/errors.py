@@ -170,6 +170,12 @@ class NotPossible(ZkvError):
     advice = "see `zkv nodes` and `zkv operators`"
 
 
+class NotServing(ZkvError):
+    """The cluster is a standby, or refuses writes because it is being switched to its standby."""
+
+    advice = "connect to the cluster that serves; `zkv standby status` shows the role of this one"
+
+
 class AccessDeniedError(ZkvError):
     """The user has no right to do this, or the login is refused. The text names the user, the right and the table."""
 

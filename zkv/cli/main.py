@@ -33,6 +33,7 @@ EXIT_CODES: dict[type[errors.ZkvError], int] = {
     errors.NoSuchTable: FAILED,
     errors.NoSuchTenant: FAILED,
     errors.NotPossible: FAILED,
+    errors.NotServing: FAILED,
     errors.OutOfDiskSpace: FAILED,
     errors.Overloaded: FAILED,
     errors.ProtocolError: FAILED,

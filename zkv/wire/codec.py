@@ -35,6 +35,7 @@ from zkv.core.protocol.quotas import (
     UseReport,
     WeightedUseReply,
 )
+from zkv.core.protocol.roles import ApplyRole, RoleAnswer, RoleApplied
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.protocol.spreading import SpreadAnswer
 from zkv.core.protocol.tenants import TenantUseRequest
@@ -48,7 +49,8 @@ ClientFrame = (
 ToNode: TypeAlias = (
     ClientFrame | TimedRequestFrame | Introduction | LoadRequest | TenantUseRequest | SurveyRequest | PeerFrame
 )
-ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | m.ReplicaDeleted | m.VersionedDeletion | ClosedShards
+_Done = m.ReplicaDeleted | m.VersionedDeletion | ClosedShards | RoleApplied
+ReplicaReport = m.NodeHeartbeat | m.VersionedHeartbeat | _Done
 StatsReport = m.ShardStatsReport | m.StatsWithFastWrites | CpuReport | SpeedReport
 _QuotaReply = UseReply | WeightedUseReply
 _QuotaReport = UseReport | CountingUseReport | KnownQuotas
@@ -58,10 +60,9 @@ SessionFrame = m.Hello | m.ClockRequest | m.LossRequest | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame
 RegisterReply = m.Registered | m.RegisteredAgain | m.RegisterRefused | RecoveryNotice
 NodeReply = RegisterReply | m.HeartbeatAck | m.MapAnswer | PolicyAnswer | NotLeader | SettingsCopy
-FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | _QuotaReply | ScrubSettings | ElectionSetting
-AdminReply = (
-    m.AdminOk | m.AdminError | m.StatusAnswer | m.PlanAnswer | QuotaAnswer | SpreadAnswer | PolicyAnswer | NotLeader
-)
+FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | ApplyRole | _QuotaReply | ScrubSettings | ElectionSetting
+_Answer = m.StatusAnswer | m.PlanAnswer | QuotaAnswer | SpreadAnswer | PolicyAnswer | RoleAnswer
+AdminReply = m.AdminOk | m.AdminError | _Answer | NotLeader
 _Replies = ReplyFrame | TimedReplyFrame
 ToClient = _Replies | m.Welcome | m.MapAnswer | LoginReply | AdminReply | KeyStepAnswer | NodeAddresses | Survey
 Broadcast = AnyDelta | MapVersion | CoordinatorAddresses

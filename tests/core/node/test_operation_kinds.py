@@ -36,6 +36,7 @@ def example(kind: type, version: int) -> a.AtomicOperation:
         a.DeleteOnward(OLD),
         a.ExtendTtl(OLD, HOUR_MS),
         a.RaiseVersion(OLD, 1_000),
+        a.RaiseClock(OLD, 1_000),
         a.PutPiece(NEW, 1, 0, VALUE),
         a.EndUpload(NEW, 1),
         a.PutLarge(TEMPORARY, HEADER),

@@ -24,6 +24,7 @@ from zkv.core.protocol.load import Introduction, LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
 from zkv.core.protocol.required_rights import GROUPS, MESSAGES, Sender, right_for
+from zkv.core.protocol.roles import ChangeRole, Progress, ReportProgress, RoleKind, RoleRequest
 from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
@@ -119,6 +120,7 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (SetQuota(1, ("orders",), 5, None), TABLE_ADMINS),
     (SetQuota(1, ("orders", "logs"), 5, None), ADMINS),
     (QuotaRequest(1), USERS),
+    (RoleRequest(1), USERS),
     (SpreadRequest(1), USERS),
     (FinishUpgrade(1), ADMINS),
     (RequireNewClients(1), USERS),
@@ -126,6 +128,8 @@ REQUESTS: list[tuple[a.ClientRequest, set[str]]] = [
     (m.ChangeNode(1, NODE, "drain"), ADMINS),
     (m.CancelOperator(1, 1), ADMINS),
     (RecordBackup(1, "full", 5), ADMINS),
+    (ChangeRole(1, RoleKind.STANDBY, 0, 1, 1), ADMINS),
+    (ReportProgress(1, Progress()), ADMINS),
     (SetSettings(1, {}), ADMINS),
     (ChangeCoordinators(1, "add", COORDINATOR), ADMINS),
     (m.RecoverMap(1, 1), ADMINS),

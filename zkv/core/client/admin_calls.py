@@ -11,7 +11,7 @@ from zkv.core.client.attempts import NEVER
 from zkv.core.client.endpoints import Endpoint
 from zkv.core.client.liveness import LOOK_AGAIN_MS
 from zkv.core.client.request import AdminCommand, AdminRequest, ClocksRequest, NodesRequest
-from zkv.core.client.retry_policy import DEADLINE_MARGIN_MS, NO_CLUSTER_ADVICE, pause_ms
+from zkv.core.client.retry_policy import DEADLINE_MARGIN_MS, NO_CLUSTER_ADVICE, error_for, pause_ms
 from zkv.core.client.state import ClientState
 from zkv.core.cluster_clock import DOWN
 from zkv.core.link_waits import connect_ms, wait_ms, within_timeout
@@ -22,9 +22,11 @@ from zkv.core.protocol.access_messages import (
 )
 from zkv.core.protocol.coordinator_group import NotLeader
 from zkv.core.protocol.quotas import QuotaAnswer, QuotaRequest
+from zkv.core.protocol.roles import ClusterRole, RoleAnswer
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging
 from zkv.core.shard.commands import EFFECT_DONE, EFFECT_NONE
+from zkv.core.shard.roles import with_token
 from zkv.core.shardmap.messages import NodeState
 from zkv.errors import Effect, NoSuchTable, Timeout, Unavailable, ZkvError
 from zkv.ids import TableId
@@ -67,6 +69,7 @@ class _Call:
         "next_ms",
         "redirects",
         "request",
+        "result",
         "sent_ms",
         "stats",
         "submitted_ms",
@@ -88,6 +91,7 @@ class _Call:
         self.detail = ""  # the message of the last rejection
         self.maybe_applied = False  # an attempt ended and its effect is unknown
         self.version: int | None = None  # the command is done; the map must reach this version
+        self.result: ClusterRole | None = None
         self.finds_table = False  # the attempts of a drop so far have only asked for the id of the table
         self.table = TableId(0)  # the id that a drop has found
         self.stats: dict[str, Statistics | None] = {}
@@ -181,7 +185,7 @@ class AdminCalls:
         call = self._in_flight.pop(answer.id, None)
         if call is None:
             return
-        kind = _ERRORS.get(answer.error, Unavailable)
+        kind = error_for(_ERRORS.get(answer.error, Unavailable), answer.what)
         effect = _EFFECTS.get(answer.effect, "unknown")
         if call.finds_table:
             effect = "none"
@@ -225,6 +229,12 @@ class AdminCalls:
             self._results.complete(call.request.token, answer)
             self._forget(call)
 
+    def role_received(self, answer: RoleAnswer, address: str, now_ms: int) -> None:
+        """As `done`, with the role as the request's result."""
+        if (call := self._in_flight.get(answer.id)) is not None:
+            call.result = answer.cluster_role()
+            self.done(m.AdminOk(answer.id, answer.version), address, now_ms)
+
     def policy_received(self, answer: PolicyAnswer) -> None:
         """End a request for the access policy. If the answer has no policy, the one that was read last is current."""
         call = self._in_flight.get(answer.id)
@@ -261,7 +271,7 @@ class AdminCalls:
                 return False
             if call.table in shard_map.tables:
                 return False
-            self._results.complete(request.token, None)
+            self._results.complete(request.token, call.result)
         elif request.all_nodes:
             if call.tries == 0 or self._awaits_stats(call, now_ms):
                 return False
@@ -322,7 +332,7 @@ class AdminCalls:
             command = PolicyRequest(0, self._rules.version)
         elif isinstance(command, m.DropTable):
             command = self._drop_command(call, command, now_ms)
-        number = self._new_id()
+        number = with_token(self._new_id(), self._outbox.epoch)
         self._in_flight[number] = call
         self._outbox.add_message(coordinator.address, msgspec.structs.replace(command, id=number))
         call.coordinator = coordinator.address

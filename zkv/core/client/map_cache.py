@@ -27,6 +27,7 @@ class MapCache:
     """
 
     def __init__(self) -> None:
+        self.epoch = 0  # of a standby, if the client is its follower
         self.follower = MapFollower()
         self.changed = False
         self.answered = 0  # the latest request that was answered

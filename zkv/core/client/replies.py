@@ -18,6 +18,7 @@ from zkv.core.client.retry_policy import (
     RetryAction,
     RetryRule,
     effect_of,
+    error_for,
     record_rejection,
     rejection_error,
 )
@@ -215,6 +216,8 @@ class ReplyHandler:
             rule = self._reject_endpoint(attempt.address, rule)
         elif rejection.reason is Reason.DISK_FULL and rejection.detail.startswith(ABOVE_QUOTA):
             rule = rule._replace(error=QuotaExceeded)
+        elif rejection.reason is Reason.ACCESS_DENIED:
+            rule = rule._replace(error=error_for(rule.error, rejection.detail))
         learnt = rejection.descriptor is not None and self._map_cache.learn(rejection.descriptor)
         if rule.refresh_map:
             self._map_cache.request_refresh(now_ms, attempt.address)

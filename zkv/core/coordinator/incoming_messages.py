@@ -10,6 +10,7 @@ from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.leaders import SetLeaderZone, SpeedReport
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import KnownQuotas, QuotaRequest, SetQuota, UseReport
+from zkv.core.protocol.roles import RoleApplied, RoleMessage, RoleRequest
 from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, SwitchTables
@@ -26,14 +27,16 @@ ChangeMessage = (
     | FinishUpgrade
     | RenewStaging
     | SwitchTables
+    | RoleMessage
 )
 PendingMessage = TableMessage | ForceDrop | ChangeMessage | PolicyChange | MoveReplica | MoveLeadership | SetQuota
 AdminMessage = PendingMessage | m.PlanRequest | m.RecoverShard
 NodeStatistics = m.ShardStatsReport | m.UnreachablePeers | UseReport | CpuReport | SpeedReport
-NodeMessage = m.Register | m.NodeHeartbeat | m.ReplicaDeleted | ClosedShards | SettingsCopy | NodeStatistics
+_Done = m.ReplicaDeleted | ClosedShards | RoleApplied
+NodeMessage = m.Register | m.NodeHeartbeat | _Done | SettingsCopy | NodeStatistics
 RecoveryMessage = m.MapAnswer | m.RecoverMap | PolicyAnswer | KnownQuotas
 _Recover = m.RecoverMap | RecoverCluster
-_Question = QuotaRequest | SpreadRequest | RequireNewClients
+_Question = QuotaRequest | SpreadRequest | RequireNewClients | RoleRequest
 ClientMessage = m.Hello | m.MapRequest | m.StatsRequest | _Recover | _Question | AdminMessage
 AccessMessage = Login | UserRequest | PolicyRequest
 AdmittedMessage = ClientMessage | NodeMessage | RecoveryMessage  # `CoordinatorAccess` handles the others

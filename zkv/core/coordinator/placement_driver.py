@@ -60,6 +60,7 @@ from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.leaders import SpeedReport
 from zkv.core.protocol.quotas import KnownQuotas, QuotaAnswer, QuotaRequest, UseReport
+from zkv.core.protocol.roles import RoleApplied, RoleRequest
 from zkv.core.protocol.spreading import SpreadAnswer, SpreadRequest
 from zkv.core.protocol.upgrades import RequireNewClients
 from zkv.core.raft.ready import Rng
@@ -325,6 +326,7 @@ class PlacementDriver:
             self.node_registry.forget(node)
             self.speeds.forget(node)
         self.table_sizes.map_changed(command.delta)
+        self._outbox += self.requests.role_changed()
         self._settings.applied(command)
         self._last_deltas = [command.delta]
         self._broadcasts += self._last_deltas
@@ -403,7 +405,9 @@ class PlacementDriver:
                 self._outbox.append((source, SpreadAnswer(message.id, True, sizes)))
             case RequireNewClients():
                 self._outbox.append((source, self.requests.cluster_protocol.answer(message)))
-            case UseReport() | ClosedShards() if not self.liveness.is_registered(source):
+            case RoleRequest():
+                self._outbox.append((source, self.requests.roles.answer(message.id)))
+            case UseReport() | ClosedShards() | RoleApplied() if not self.liveness.is_registered(source):
                 pass  # these lead to deletions, and the shards of another cluster have the same ids; nodes repeat them
             case UseReport():
                 self._outbox += [(source, self.table_sizes.record(source, message))] if self._leading else []
@@ -414,6 +418,9 @@ class PlacementDriver:
                     self.speeds.record(message, self.liveness.now_ms)
             case ClosedShards():
                 self._has_changes |= self._leading and self.dispatcher.closings.record(message)
+            case RoleApplied():
+                self.dispatcher.roles.record(message)
+                self._has_changes = True
             case SettingsCopy():
                 self._settings.nodes.confirmed(source, message.version)
             case RecoverCluster():
@@ -530,7 +537,8 @@ class PlacementDriver:
         self.requests.moves.apply_to(changeset)
         self.requests.splits.apply_to(changeset)
         self.requests.merges.apply_to(changeset)
-        self.merge_scheduler.schedule(changeset, self.state.map.version, self.replica_scheduler.is_excluded)
+        if not self.state.map.role.is_standby:
+            self.merge_scheduler.schedule(changeset, self.state.map.version, self.replica_scheduler.is_excluded)
         self.split_scheduler.schedule(changeset, self.replica_scheduler.is_excluded)
         self.first_versions.begin(changeset)
         self.requests.cluster_protocol.apply_to(changeset)
@@ -540,6 +548,7 @@ class PlacementDriver:
         self.requests.quotas.apply_to(changeset, without_quota)
         self.requests.leader_zones.apply_to(changeset)
         self.requests.backups.apply_to(changeset)
+        self.requests.roles.apply_to(changeset, self.node_registry.wall_ms)
         return changeset.command()
 
     def _eligibility(self, changeset: Changeset) -> NodeEligibility:
@@ -560,12 +569,14 @@ class PlacementDriver:
         if now_ms < self._check_at_ms:
             return False
         self._check_at_ms = now_ms + CHECK_MS
-        is_merge_due = self.merge_scheduler.check(state, self.split_scheduler.latest, now_ms)
+        is_merge_due = not state.map.role.is_standby and self.merge_scheduler.check(
+            state, self.split_scheduler.latest, now_ms
+        )
         if self.replica_scheduler.update_nodes(state.map.nodes, state.map.tuning.grace_ms) or is_merge_due:
             return True
         if self.requests or self._current_addresses() != self.state.coordinators:
             return True
-        if self.requests.switches.has_expired(now_ms):
+        if self.requests.switches.has_expired(now_ms) or self.dispatcher.roles.awaited():
             return True
         return self.requests.cluster_protocol.is_outdated or has_unfinished_changes(state, self.reports)
 

@@ -5,7 +5,7 @@ between two steps, the next start completes them (`restart`). A split needs no s
 date than the engine, because the split entry is in the log of the replica that was split.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from zkv.core.multiraft.group_commit import GroupCommit
 from zkv.core.multiraft.interfaces import RecoveredReplica, StateMachine
@@ -117,7 +117,13 @@ class ReplicaLifecycle[M: StateMachine]:
 
     # Creation -------------------------------------------------------------------------------------------------------
 
-    def create(self, replica: ReplicaId, info: ShardDescriptor, damage: tuple[bytes, bytes] | None = None) -> bool:
+    def create(
+        self,
+        replica: ReplicaId,
+        info: ShardDescriptor,
+        damage: tuple[bytes, bytes] | None = None,
+        metadata: Iterable[tuple[bytes, bytes]] = (),
+    ) -> bool:
         """Begin to create a replica of a new shard. It runs once its records and then its log are on disk.
 
         Return False if the shard has a replica here, or if this one is being created or was deleted (rule 22).
@@ -128,6 +134,7 @@ class ReplicaLifecycle[M: StateMachine]:
         space = self.new_space()
         changes = self.turn.effects.changes
         records.store_record(changes, replica, records.ReplicaRecord(info, space, damage=damage))
+        changes.update((session_key(space, key), value) for key, value in metadata)
         counter = max(info.range_version - 1, 0)  # rule 37
         records.store_applied(changes, replica, records.Applied(*FIRST, counter, b"\0" * 6))
         self.after_engine_flush(lambda: self.log_creation(replica))

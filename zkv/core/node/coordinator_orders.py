@@ -11,7 +11,9 @@ from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import ReplicaRemoved
 from zkv.core.raft.membership import find
 from zkv.core.raft.replica import Role
+from zkv.core.shard.roles import ROLE_RECORD, UNTIL_FIRST_ROLE, encode_role
 from zkv.core.shard.state_machine import ShardStateMachine
+from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import ShardId
 
 
@@ -28,6 +30,7 @@ class CoordinatorOrders:
         grants: GrantService,
         closer: ShardCloser,
         last_resort: LastResort,
+        follower: MapFollower,
     ) -> None:
         self._host = host
         self._incarnation = registration.identity.incarnation
@@ -37,6 +40,7 @@ class CoordinatorOrders:
         self._grants = grants
         self._closer = closer
         self._last_resort = last_resort
+        self._follower = follower
         self._last_line: dict[ShardId, str] = {}  # the last log line about the members of each shard
 
     def execute(self, command: m.NodeCommand) -> str:
@@ -48,8 +52,7 @@ class CoordinatorOrders:
             case m.CreateReplica() | m.DropShard() if command.incarnation != self._incarnation:
                 return ""
             case m.CreateReplica():
-                created = self._host.lifecycle.create(command.replica, command.info)  # valid once (rule 1)
-                return f"shard {command.info.shard}: replica {command.replica} created" if created else ""
+                return self._create(command)
             case m.CloseShard():
                 self._closer.ordered(command)
                 return ""
@@ -94,6 +97,13 @@ class CoordinatorOrders:
             return ""
         self._destroy(hosted)
         return f"shard {message.shard}: replica {message.target} was removed from its group and deleted"
+
+    def _create(self, command: m.CreateReplica) -> str:
+        """Create a replica, once (rule 1). In a standby, it serves nothing until its log has the role (rule 120)."""
+        held = self._follower.map
+        metadata = {ROLE_RECORD: encode_role(UNTIL_FIRST_ROLE)} if held is not None and held.role.is_standby else {}
+        created = self._host.lifecycle.create(command.replica, command.info, metadata=metadata.items())
+        return f"shard {command.info.shard}: replica {command.replica} created" if created else ""
 
     def _must_stay(self, command: m.DropShard) -> bool:
         """Whether the replica's deletion must wait for a merge's outcome or for leases of caches.

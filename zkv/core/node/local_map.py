@@ -74,6 +74,7 @@ class StoredMap:
         self._layout: tuple[ShardMap | None, int] = (None, 0)
         self._saved_ms = 0
         self._names: set[str] = set()
+        self._epoch = 0
         self._has_new_names = False
 
     def load(self) -> MapSnapshot | None:
@@ -98,9 +99,10 @@ class StoredMap:
             self._version, self._layout, self._saved_ms = (shard_map.incarnation, shard_map.version), layout, now_ms
             changes[_MAP_ROW] = msgspec.msgpack.encode(shard_map.snapshot())
             before, self._names = self._names, set(shard_map.tables_by_name)
-            self._has_new_names = self._names != before
+            self._has_new_names = self._names != before or self._epoch != shard_map.role.epoch
+            self._epoch = shard_map.role.epoch
 
     def take_new_names(self) -> bool:
-        """Return, once, whether `save` has stored other names of tables. A recovery of the map needs them on disk."""
+        """Return, once, whether `save` has stored other names of tables or another role. A recovery needs them."""
         has_new_names, self._has_new_names = self._has_new_names, False
         return has_new_names

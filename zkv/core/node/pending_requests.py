@@ -189,6 +189,12 @@ class ShardRequestQueue:
     def __bool__(self) -> bool:
         return bool(self.new or self.proposed or self.copies or self.reads or self.locked)
 
+    @property
+    def has_early_replies(self) -> bool:
+        """Whether a write that has not taken effect yet may have been acknowledged, or is about to be (rule 18)."""
+        writes = [*self.new, *self.locked, *[write for _, some in self.proposed.values() for write in some]]
+        return any(write.route is NO_REPLY for write in writes) or any(one.results is None for one in self.copies)
+
     def add(self, write: PendingWrite) -> None:
         """Append a write to `new`. It is proposed at the end of the turn, or later if its shard is paused."""
         self.new.append(write)

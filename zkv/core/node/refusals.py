@@ -12,6 +12,7 @@ from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.records import ReplicaRecord
 from zkv.core.shard.request_groups import Group
+from zkv.core.shard.roles import role_rejection
 from zkv.core.shard.state_machine import FROZEN, FROZEN_RETRY_MS, ShardStateMachine
 from zkv.core.shardmap.key_texts import keys_text
 from zkv.core.shardmap.shard_map import ShardMap
@@ -29,10 +30,12 @@ def local_descriptor(hosted: LocalReplica[ShardStateMachine], machine: ShardStat
 
 
 def reject_reason(group: Group, hosted: LocalReplica[ShardStateMachine], machine: ShardStateMachine) -> Rejected | None:
-    """Return a rejection if the shard is frozen or the request has another range version, else None.
+    """Return a rejection if the shard is frozen, its role refuses the request, or the range version differs.
 
     A read that has waited must be checked again before it is served.
     """
+    if group.id >= machine.first_checked_id and (refused := role_rejection(machine.role, group)):
+        return refused
     if machine.merging.state.frozen is not None:
         return Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, FROZEN, retry_ms=FROZEN_RETRY_MS)
     if group.range_version != machine.descriptor.range_version:

@@ -27,6 +27,7 @@ from zkv.ids import ShardId
 _OBSERVE_MS = 1_000  # between two checks of all replicas
 _ADVANCE_MS = 10_000  # a clock moves at least this often, so that a restart loses little time
 _RETRY_MS = 5  # until a proposed entry is looked at again
+_STANDING = -1
 
 Hosted = LocalReplica[ShardStateMachine]
 
@@ -37,12 +38,14 @@ class ClockReading(NamedTuple):
     `term`: this node proposed it as the leader of that term. 0: its replica had applied it.
     `range_version`: that of the shard. After a split or a merge, the clock continues from the applied one, because a
     merge has set the expiry times of the new rows by it.
+    `epoch`: that of the shard's role. No time of an earlier role counts. It is _STANDING in a standby (rule 120).
     """
 
     clock_ms: int
     at_ms: int
     range_version: int
     term: int
+    epoch: int
 
 
 class DelayedRead(NamedTuple):
@@ -257,12 +260,15 @@ class ShardClocks:
         """
         now_ms, applied_ms = self._host.now_ms, machine.expirations.clock_ms
         reading = self._readings.get(hosted.shard)
-        if reading is not None and reading.range_version == machine.descriptor.range_version:
+        role, range_version = machine.role, machine.descriptor.range_version
+        if reading is not None and reading.range_version == range_version and reading.epoch == role.epoch:
             clock_ms = reading.clock_ms + now_ms - reading.at_ms
             is_last = reading.term == hosted.replica.term if reading.term else reading.clock_ms == applied_ms
             if is_last and clock_ms >= applied_ms:
                 return clock_ms
-        self._readings[hosted.shard] = ClockReading(applied_ms, now_ms, machine.descriptor.range_version, 0)
+        self._readings[hosted.shard] = ClockReading(
+            applied_ms, now_ms, range_version, 0, _STANDING if role.is_standby else role.epoch
+        )
         return applied_ms
 
     def _advance(self, hosted: Hosted, machine: ShardStateMachine, *, must_log: bool = False) -> bool:
@@ -285,6 +291,8 @@ class ShardClocks:
         """
         clock_ms, term = self.clock_ms(hosted, machine), hosted.replica.term
         reading = self._readings[hosted.shard]
+        if reading.epoch == _STANDING:
+            return clock_ms
         if reading.term != term:
             clock_ms = max(clock_ms, machine.expirations.clock_ms + 1)
         elif reading.clock_ms >= clock_ms and not must_log:
@@ -303,8 +311,8 @@ class ShardClocks:
         """Call `_propose`. If that succeeds, the estimate of the clock continues from `clock_ms`."""
         entry = self._propose(hosted, machine, clock_ms, writes)
         if entry is not None:
-            range_version = machine.descriptor.range_version
-            self._readings[hosted.shard] = ClockReading(clock_ms, self._host.now_ms, range_version, entry.term)
+            range_version, epoch = machine.descriptor.range_version, self._readings[hosted.shard].epoch
+            self._readings[hosted.shard] = ClockReading(clock_ms, self._host.now_ms, range_version, entry.term, epoch)
             self._proposed[hosted.shard] = EntryId(entry.index, entry.term)
         return entry
 
@@ -350,4 +358,4 @@ class ShardClocks:
             left_ms = min(expirations.highest_ms - clock_ms, _ADVANCE_MS - early_ms - idle_ms)
         if expirations.in_rows:
             left_ms = min(left_ms, self.search.of(hosted, machine).next_ms() - clock_ms)
-        return left_ms
+        return NEVER_MS if left_ms > 0 and machine.role.is_standby else left_ms

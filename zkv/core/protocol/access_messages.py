@@ -18,6 +18,7 @@ from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.load import LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import QuotaRequest, SetQuota
+from zkv.core.protocol.roles import RoleMessage, RoleRequest
 from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
@@ -142,6 +143,8 @@ SettingFrame = (
     | CutGroup
     | SurveyRequest
     | RecoverCluster
+    | RoleRequest
+    | RoleMessage
 )
 StagingFrame = StageTable | RenewStaging | SwitchTables
 AdminFrame = TableFrame | StagingFrame | SettingFrame | m.PlanRequest | MoveReplica | MoveLeadership | PolicyFrame

@@ -48,4 +48,7 @@ NOTED_VALUES: Final = NewForm(11, "values with notes")
 # The last release refuses to write under such an index, and searches without it. See `index_library_versions`.
 SEARCH_WORDS: Final = NewForm(11, "text indexes with the words of `search`")
 
-NEW_FORMS: Final = (DATA_DIRECTORIES, BACKUPS, NOTED_VALUES, SEARCH_WORDS)
+# The last release cannot decode a map or a log with a role. See `shard.roles`.
+ROLES: Final = NewForm(11, "the role of a standby")
+
+NEW_FORMS: Final = (ROLES, DATA_DIRECTORIES, BACKUPS, NOTED_VALUES, SEARCH_WORDS)

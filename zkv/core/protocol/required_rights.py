@@ -26,6 +26,7 @@ from zkv.core.protocol.leaders import SetLeaderZone, SpeedReport
 from zkv.core.protocol.load import Introduction, LoadRequest
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import CountingUseReport, KnownQuotas, QuotaRequest, SetQuota, UseReport
+from zkv.core.protocol.roles import ChangeRole, ReportProgress, RoleApplied, RoleRequest
 from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.spreading import CutGroup, SpreadRequest
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
@@ -88,6 +89,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     m.ClockRequest: Sender.USER,
     QuotaRequest: Sender.USER,
     SpreadRequest: Sender.USER,
+    RoleRequest: Sender.USER,
     RequireNewClients: Sender.USER,
     TenantUseRequest: Sender.USER,  # the reply is empty without the right to read the app
     RequestFrame: Sender.USER,  # each request group needs its own right
@@ -108,6 +110,8 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     CutGroup: Right.ADMIN,
     SetSettings: Right.ADMIN,
     FinishUpgrade: Right.ADMIN,
+    ChangeRole: Right.ADMIN,
+    ReportProgress: Right.ADMIN,
     RecordBackup: Right.ADMIN,  # a reader could otherwise silence the alert
     ChangeCoordinators: Right.ADMIN,
     SurveyRequest: Right.ADMIN,
@@ -141,6 +145,7 @@ MESSAGES: Final[Mapping[type[Message], Right | Sender]] = {
     CpuReport: Sender.SERVER,
     SpeedReport: Sender.SERVER,
     ClosedShards: Sender.SERVER,
+    RoleApplied: Sender.SERVER,
     SettingsCopy: Sender.SERVER,
     KnownQuotas: Sender.SERVER,
     PeerFrame: Sender.SERVER,

@@ -29,6 +29,7 @@ class EntryKind(IntEnum):
     DROP_UPLOADS = 13  # DropUploads: delete pieces that no row names, see `core.shard.large_values`
     EVICT_ROWS = 15  # EvictRows: delete rows of a table above its quota, see `core.shard.eviction`
     COMMAND = 16  # MapCommand, in the coordinator group, see `core.coordinator.state.state`
+    ROLE = 17  # ShardRole: whom the shard serves from now on, see `core.shard.roles`
 
 
 class Entry(Message, frozen=True, gc=False):

@@ -9,6 +9,7 @@ from msgspec.structs import astuple
 from zkv import limits
 from zkv.core.message import Message
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.roles import NO_ROLE, ShardRole
 from zkv.core.shardmap import creation_options
 from zkv.ids import NodeId, ShardId, TableId
 
@@ -124,15 +125,20 @@ class MapSnapshot(Message, tag=31, frozen=True, gc=False):
 
 
 class FinishingDelta(MapDelta, tag=34, frozen=True, gc=False):
-    """The delta that raises the finished protocol (rule 28). An older client drops it, and then requests the map."""
+    """The delta that raises the finished protocol (rule 28) or changes the role of the cluster (rule 120).
+
+    An older client drops it, and then requests the map.
+    """
 
     finished: int = 0
+    role: ShardRole = NO_ROLE
 
 
 class FinishedSnapshot(MapSnapshot, tag=35, frozen=True, gc=False):
     """A map with its finished protocol: the last one for which `zkv upgrade finish` has run, or the cluster's first."""
 
     finished: int = 0
+    role: ShardRole = NO_ROLE
 
 
 AnyDelta = MapDelta | FinishingDelta
@@ -144,16 +150,21 @@ def finished_in(part: MapDelta | MapSnapshot) -> int:
     return part.finished if isinstance(part, FinishingDelta | FinishedSnapshot) else 0
 
 
-def finishing(delta: MapDelta, finished: int) -> MapDelta:
-    """Return a plain delta with this finished protocol, or unchanged for 0."""
-    fields: tuple[Any, ...] = (*astuple(delta), finished)
+def role_in(part: MapDelta | MapSnapshot) -> ShardRole:
+    """Return the role that a map or a delta states, or NO_ROLE."""
+    return part.role if isinstance(part, FinishingDelta | FinishedSnapshot) else NO_ROLE
+
+
+def finishing(delta: MapDelta, finished: int, role: ShardRole = NO_ROLE) -> MapDelta:
+    """Return a plain delta with this finished protocol and role, or unchanged for 0."""
+    fields: tuple[Any, ...] = (*astuple(delta), finished, role)
     return FinishingDelta(*fields) if finished else delta
 
 
-def with_finished(snapshot: MapSnapshot, finished: int) -> MapSnapshot:
-    """Return the map with this finished protocol. With 0, the last release can decode the result."""
+def with_finished(snapshot: MapSnapshot, finished: int, role: ShardRole = NO_ROLE) -> MapSnapshot:
+    """Return the map with this finished protocol and role. With 0, the last release can decode the result."""
     fields = astuple(snapshot)[: len(MapSnapshot.__struct_fields__)]
-    with_number: tuple[Any, ...] = (*fields, finished)
+    with_number: tuple[Any, ...] = (*fields, finished, role)
     return FinishedSnapshot(*with_number) if finished else MapSnapshot(*fields)
 
 

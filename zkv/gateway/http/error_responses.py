@@ -51,6 +51,7 @@ _STATUSES: Final[dict[type[ZkvError], HTTPStatus]] = {
     errors.OutOfDiskSpace: HTTPStatus.INSUFFICIENT_STORAGE,
     errors.Overloaded: HTTPStatus.TOO_MANY_REQUESTS,
     errors.Unavailable: HTTPStatus.SERVICE_UNAVAILABLE,
+    errors.NotServing: HTTPStatus.SERVICE_UNAVAILABLE,
     errors.ValueReplaced: HTTPStatus.SERVICE_UNAVAILABLE,
     errors.Timeout: HTTPStatus.GATEWAY_TIMEOUT,
     errors.ProtocolError: HTTPStatus.BAD_GATEWAY,

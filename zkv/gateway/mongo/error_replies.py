@@ -11,6 +11,7 @@ from zkv.errors import (
     InvalidRequest,
     NoSuchTable,
     NoSuchTenant,
+    NotServing,
     OutOfDiskSpace,
     Overloaded,
     QuotaExceeded,
@@ -32,10 +33,12 @@ _CODES: Final[dict[type[ZkvError], Code]] = {
     QuotaExceeded: Code.OutOfDiskSpace,
     NoSuchTable: Code.NamespaceNotFound,
     NoSuchTenant: Code.NoSuchTenant,  # drivers would take NamespaceNotFound for an empty list
+    NotServing: Code.IllegalOperation,  # after NotWritablePrimary, drivers repeat a transaction for two minutes
     Conflict: Code.WriteConflict,
     TooLarge: Code.BSONObjectTooLarge,
     InvalidRequest: Code.BadValue,
 }
+_REFUSED_NOW: Final = Unavailable | Timeout | Overloaded | NotServing
 
 # After these codes, a driver repeats a retryable write. They report a network error, an election or a shutdown.
 _RETRYABLE: Final = frozenset({6, 7, 89, 91, 189, 262, 9001, 10107, 11600, 11602, 13435, 13436})
@@ -90,7 +93,7 @@ def _leaves_outcome_open(error: ZkvError, repetition: Repetition) -> bool:
     """Whether the error describes only this attempt of a command that a driver may have sent before."""
     if isinstance(error, OutOfDiskSpace | QuotaExceeded):  # only one attempt of a commit has the transaction's writes
         return repetition == Repetition.WRITE
-    return isinstance(error, Unavailable | Timeout | Overloaded) and repetition in (Repetition.WRITE, Repetition.COMMIT)
+    return isinstance(error, _REFUSED_NOW) and repetition in (Repetition.WRITE, Repetition.COMMIT)
 
 
 def _labels(code: int, repetition: Repetition) -> list[str]:

@@ -50,7 +50,7 @@ from zkv.core.shard.request_groups import GroupReply
 from zkv.core.shard.transactions.records import TransactionId
 from zkv.core.shardmap.messages import NodeState, TableInfo
 from zkv.core.staged_names import is_switching, staged
-from zkv.errors import AccessDeniedError, NoSuchTable, SnapshotGone, Timeout, Unavailable, ZkvError
+from zkv.errors import NoSuchTable, SnapshotGone, Timeout, Unavailable, ZkvError
 from zkv.ids import NodeId, ShardId, TableId
 
 RENEW_MS: Final = KEPT_MS // 6
@@ -336,7 +336,7 @@ class ReadViews:
             opening.failed = shard
             if reply == NOT_PAUSED or opening.tries >= _TRIES_IN_ELECTION:
                 self._lengthen_pause(attempt, self._now_ms)
-            self._retry(opening, reply if isinstance(reply, AccessDeniedError) else str(reply))
+            self._retry(opening, reply if isinstance(reply, ZkvError) else str(reply))
             return
         attempt.paused[shard] = reply
         if opening.failed is not None:
@@ -429,7 +429,7 @@ class ReadViews:
             self._call(attempt, call)
 
     def _resumed(self, opening: _Opening, attempt: _Attempt, reply: CallResult) -> None:
-        if isinstance(reply, str | AccessDeniedError):
+        if isinstance(reply, str | ZkvError):
             self._retry(opening, reply)
             return
         if not isinstance(reply, WritesResumed) or not reply.is_valid:
@@ -452,15 +452,15 @@ class ReadViews:
         attempt.calls.clear()  # they refer to the request, which has the snapshot as its result
         self._complete(opening, snapshot)
 
-    def _retry(self, opening: _Opening, detail: str | AccessDeniedError) -> None:
+    def _retry(self, opening: _Opening, detail: str | ZkvError) -> None:
         """Abandon the attempt, so that writes resume, and schedule another after a random pause.
 
-        If `detail` is an AccessDeniedError, the request ends with it instead.
+        If `detail` is an error, the request ends with it instead.
         """
         attempt = opening.attempt
         paused_ms = min(self._now_ms - attempt.began_ms, attempt.pause_ms) if attempt and attempt.paused else 0
         self._give_up(opening)
-        if isinstance(detail, AccessDeniedError):
+        if isinstance(detail, ZkvError):
             self._complete(opening, detail)
             return
         opening.detail = detail
@@ -558,7 +558,7 @@ def _page_of(reply: CallResult, node: NodeId) -> EntryPage | ZkvError:
 
 
 def _error_of(reply: CallResult, node: NodeId) -> ZkvError:
-    if isinstance(reply, AccessDeniedError):
+    if isinstance(reply, ZkvError):
         return reply
     if isinstance(reply, str):
         return Unavailable(f"{node}, which has the rows of the snapshot, sent none in time: {reply}")

@@ -2,12 +2,15 @@
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from zkv import limits
 from zkv.core.client.endpoints import RequestTarget
 from zkv.core.client.seen_time import SeenTime
 from zkv.core.message import Message
 from zkv.core.protocol.frames import RequestFrame, TimedRequestFrame
 from zkv.core.shard.request_groups import Group
+from zkv.core.shard.roles import with_token
 
 _FRAME_BYTES: Final = limits.FRAME_BYTES_MAX - 256 * 1024  # the rest is for the encoding
 
@@ -16,6 +19,7 @@ class Outbox:
     """Messages by receiver, in order. Request groups are collected until `take` puts them into frames."""
 
     def __init__(self, seen: SeenTime) -> None:
+        self.epoch = 0  # of a standby, if the client is its follower
         self._seen = seen
         self._messages: list[tuple[str, Message]] = []
         self._groups: dict[RequestTarget, list[Group]] = {}
@@ -51,6 +55,8 @@ class Outbox:
         """
         messages, self._messages = self._messages, []
         for target, groups in [*self._full, *self._groups.items()]:
+            if self.epoch:
+                groups[:] = [replace(group, id=with_token(group.id, self.epoch)) for group in groups]
             fields, seen = (cluster, map_version, tuple(groups), target.forwarding), self._seen
             if seen.received:
                 messages.append((target.address, TimedRequestFrame(*fields, seen.received, seen.read_time)))

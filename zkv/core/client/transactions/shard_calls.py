@@ -8,7 +8,7 @@ from zkv.core.client.attempts import NEVER
 from zkv.core.client.endpoints import RequestTarget
 from zkv.core.client.liveness import LOOK_AGAIN_MS
 from zkv.core.client.request import Request
-from zkv.core.client.retry_policy import attempt_ms, budget_of
+from zkv.core.client.retry_policy import attempt_ms, budget_of, error_for
 from zkv.core.client.state import ClientState
 from zkv.core.link_waits import transfer_ms, within_timeout
 from zkv.core.shard.commands import GROUP_BYTES, OPERATION_BYTES, Reason, Rejected
@@ -23,7 +23,7 @@ from zkv.core.shard.read_views.messages import (
 from zkv.core.shard.read_views.spares import PageAfter, SpareGroup
 from zkv.core.shard.request_groups import GroupReply, PinReply
 from zkv.core.shardmap.messages import NodeState
-from zkv.errors import AccessDeniedError
+from zkv.errors import AccessDeniedError, ZkvError
 from zkv.ids import NodeId
 
 _FIRST_ID: Final = 1 << 62  # above the ids of all attempts, with which these share the frames
@@ -31,7 +31,7 @@ PAGES_AT_A_TIME: Final = 4  # of one reader, each from another shard
 _UNREACHABLE_MS: Final = 20
 
 MakeGroup = Callable[[int, int], PauseWrites | PinnedGroup | SpareGroup]  # gets the id and the remaining time
-CallResult = PinReply | AccessDeniedError | str  # the reply, or why there is none
+CallResult = PinReply | ZkvError | str  # the reply, or why there is none
 Done = Callable[[CallResult], None]
 
 
@@ -185,7 +185,7 @@ class ShardCalls:
         if reply.reason in (Reason.STALE_RANGE, Reason.NO_SHARD):
             self._map_cache.request_refresh(now_ms)
         if reply.reason is Reason.ACCESS_DENIED:
-            self._end(call, AccessDeniedError(reply.detail))
+            self._end(call, error_for(AccessDeniedError, reply.detail)(reply.detail))
         elif not call.ends_if_rejected:
             call.detail, call.next_ms = reply.detail, now_ms + max(reply.retry_ms, 1)
         else:

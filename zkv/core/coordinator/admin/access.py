@@ -23,6 +23,7 @@ from zkv.core.protocol.client_access import ClientAccess, command_event
 from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
 from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.required_rights import MESSAGES
+from zkv.core.protocol.roles import ReportProgress
 from zkv.core.protocol.staging import RenewStaging
 from zkv.core.raft.ready import Rng
 
@@ -93,7 +94,7 @@ class CoordinatorAccess:
 
         `user` is "" if the sender has an administrator's key.
         """
-        only_reads = isinstance(message, m.PlanRequest | m.StatsRequest | RenewStaging) or (
+        only_reads = isinstance(message, m.PlanRequest | m.StatsRequest | RenewStaging | ReportProgress) or (
             isinstance(message, m.DropTableById) and not message.table_id
         )
         if MESSAGES[type(message)] is Right.ADMIN and not only_reads:

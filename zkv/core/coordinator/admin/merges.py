@@ -87,6 +87,8 @@ def _reject_reason(state: CoordinatorState, table: TableInfo, pair: _Pair | None
     """Return why the table allows no merge at all, or why the two shards in `pair` must stay apart. Empty: neither."""
     if is_being_dropped(state, table.table):
         return f"table {table.name} is being dropped"
+    if state.map.role.is_standby and pair is not None:
+        return "a standby merges no shards, because each has the clock of its keys in the source"
     if table.partitioner != Partitioner.HASH or pair is None:
         return ""
     reason = HashBorders.of(state, table.table, serving_nodes(state.map.nodes.values())).reason_to_keep(*pair)

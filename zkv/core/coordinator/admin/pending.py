@@ -5,9 +5,10 @@ from typing import ClassVar, Protocol
 
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import AdminError, AdminOk
+from zkv.core.protocol.roles import RoleAnswer
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 
-AdminReply = AdminOk | AdminError
+AdminReply = AdminOk | AdminError | RoleAnswer
 
 
 class _Numbered(Protocol):

@@ -14,6 +14,7 @@ from zkv.core.coordinator.admin.moves import MoveRequests
 from zkv.core.coordinator.admin.nodes import NodeRequests
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequests
 from zkv.core.coordinator.admin.quotas import QuotaRequests
+from zkv.core.coordinator.admin.roles import RoleRequests, role_refusal
 from zkv.core.coordinator.admin.settings import SettingRequests
 from zkv.core.coordinator.admin.splits import SplitRequests
 from zkv.core.coordinator.admin.switches import SwitchRequests
@@ -35,6 +36,7 @@ from zkv.core.protocol.drops import ForceDrop
 from zkv.core.protocol.leaders import SetLeaderZone
 from zkv.core.protocol.messages import MoveLeadership, MoveReplica
 from zkv.core.protocol.quotas import SetQuota
+from zkv.core.protocol.roles import ChangeRole, ReportProgress
 from zkv.core.protocol.settings import SetSettings
 from zkv.core.protocol.staging import RenewStaging, SwitchTables
 from zkv.core.protocol.upgrades import FinishUpgrade
@@ -70,6 +72,9 @@ class AdminRequests:
         self.leader_zones = LeaderZoneRequests(state)
         self.settings = SettingRequests(state, replica_scheduler)
         self.backups = BackupRequests(state)
+        self.roles = RoleRequests(state, dispatcher.roles)
+        self._state = state
+        self._epoch = 0  # of the role that has admitted the pending requests
         self._all: tuple[PendingRequests[Any], ...] = (
             self.tables,
             self.drops,
@@ -84,6 +89,7 @@ class AdminRequests:
             self.leader_zones,
             self.settings,
             self.backups,
+            self.roles,
             self.cluster_protocol,
         )
 
@@ -91,8 +97,12 @@ class AdminRequests:
         return sum(len(requests) for requests in self._all)
 
     def submit(self, source: bytes, message: PendingMessage, now_ms: int) -> m.AdminError | None:
-        """Keep a request until its reply is due. Return an error if there are too many."""
+        """Keep a request until its reply is due. Return an error if there are too many, or the role refuses it."""
+        if (refusal := role_refusal(self._state, message)) is not None:
+            return refusal
         match message:
+            case ChangeRole() | ReportProgress():
+                return self.roles.submit(source, message, now_ms)
             case SetSettings():
                 return self.settings.submit(source, message, now_ms)
             case m.CreateTable():
@@ -121,6 +131,12 @@ class AdminRequests:
                 return self.users.submit(source, message, now_ms)
             case _:
                 return self.nodes.submit(source, message, now_ms)
+
+    def role_changed(self) -> list[tuple[bytes, AdminReply]]:
+        """After a change of the role, fail the pending changes of data. The new role then decides on their retries."""
+        before, self._epoch = self._epoch, self._state.map.role.epoch
+        of_data = (self.tables, self.drops, self.switches, self.users, self.quotas) if before != self._epoch else ()
+        return [error for requests in of_data for error in requests.fail_all("the role of the cluster has changed")]
 
     def fail_all(self, what: str) -> list[tuple[bytes, AdminReply]]:
         """Drop all pending requests, and return an Unavailable error with the text `what` for each sender."""

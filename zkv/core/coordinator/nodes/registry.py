@@ -210,6 +210,11 @@ class NodeRegistry:
             replies.extend(self._refuse(conflict.source, what))
         return replies
 
+    def wall_ms(self) -> int:
+        """Return the cluster's time of day, or that of this machine while too few clocks are known."""
+        own = reading_in(self.read_clock())
+        return self._time.wall_ms(self._liveness.now_ms) or (int(own.wall_s * 1_000) if own is not None else 0)
+
     def _ack(self, alive: NodeHeartbeat) -> HeartbeatAck:
         """Return the acknowledgement. It has the cluster's time while all processes know commit times."""
         time, now_ms = self._time, self._liveness.now_ms

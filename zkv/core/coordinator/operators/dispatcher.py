@@ -8,6 +8,7 @@ from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
 from zkv.core.coordinator.operators.closing import TableClosings
 from zkv.core.coordinator.operators.drop import DELETIONS_MAX, TableDrops
+from zkv.core.coordinator.operators.role_spread import RoleSpread
 from zkv.core.coordinator.operators.step_limits import runnable_plans
 from zkv.core.coordinator.state.merge_plan import order_for_merge
 from zkv.core.coordinator.state.replace_plan import order_for
@@ -23,6 +24,7 @@ from zkv.core.protocol.messages import (
     SplitShard,
     TransferLeader,
 )
+from zkv.core.protocol.roles import ApplyRole
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState, members_of
 from zkv.ids import NodeId, ReplicaId, ShardId
@@ -30,7 +32,7 @@ from zkv.ids import NodeId, ReplicaId, ShardId
 RETRY_MS: Final = 500  # a command is sent again until its effect is reported
 
 _LeaderCommand = ChangeMember | TransferLeader | NotifyRemovedReplica | SplitShard | MergeShard | CloseShard
-NodeCommand = CreateReplica | DropShard | _LeaderCommand
+NodeCommand = CreateReplica | DropShard | ApplyRole | _LeaderCommand
 _Key = tuple[NodeId, type[NodeCommand], ShardId, ReplicaId, int]
 
 
@@ -48,6 +50,7 @@ class OrderDispatcher:
     ) -> None:
         self.closings = TableClosings(state, liveness)
         self.drops = TableDrops(state, liveness)
+        self.roles = RoleSpread(state)
         self._state = state
         self.reports = reports
         self._liveness = liveness
@@ -60,6 +63,7 @@ class OrderDispatcher:
         """Forget all attempts and the reports of drops."""
         self.closings.clear()
         self.drops.clear()
+        self.roles.clear()
         self._sent_ms.clear()
 
     def due(self) -> Iterator[tuple[bytes, NodeCommand]]:
@@ -88,6 +92,8 @@ class OrderDispatcher:
             yield from self._creations(info)
         yield from islice(self._closings(), DELETIONS_MAX)
         yield from islice(chain.from_iterable(map(self._deletions, self.drops.unfinished().values())), DELETIONS_MAX)
+        roles = ((member.node, order) for member, order in self.roles.orders() if self.is_live(member))
+        yield from islice(roles, DELETIONS_MAX)
         yield from self._replica_changes()
         yield from self._splits()
         yield from self._merges()
@@ -164,6 +170,8 @@ def _key(node: NodeId, order: NodeCommand) -> _Key:
             return node, DropShard, order.shard, order.replica, order.incarnation
         case CloseShard():
             return node, CloseShard, order.shard, ReplicaId(0), 0
+        case ApplyRole():
+            return node, ApplyRole, order.shard, ReplicaId(0), order.role.epoch
         case ChangeMember():
             return node, ChangeMember, order.shard, order.member.replica, order.expected
         case TransferLeader():

@@ -31,6 +31,7 @@ from zkv.core.protocol.drops import ClosedShards
 from zkv.core.protocol.gathering import CpuReport
 from zkv.core.protocol.leaders import SpeedReport
 from zkv.core.protocol.quotas import KnownQuotas, Quotas, UseReport
+from zkv.core.protocol.roles import RoleApplied
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shardmap.messages import (
@@ -41,6 +42,7 @@ from zkv.core.shardmap.messages import (
     TableInfo,
     finished_in,
     finishing,
+    role_in,
 )
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId, TableId, machine_of
@@ -157,7 +159,7 @@ class ClusterSearch:
                 self._keep(source, message)
             case m.ShardStatsReport() | m.UnreachablePeers() | UseReport() | CpuReport() | SpeedReport():
                 pass
-            case m.ReplicaDeleted() | ClosedShards() | m.MapRequest():
+            case m.ReplicaDeleted() | ClosedShards() | RoleApplied() | m.MapRequest():
                 pass  # nodes and clients repeat a request for the map
             case _:
                 what = f"coordinator {self.name} {NO_MAP}"
@@ -303,7 +305,9 @@ class ClusterSearch:
         known, first = rebuilt.map, rebuilt.first_id
         parts = (known.tables, known.nodes, known.shards)
         delta = finishing(
-            MapDelta(self.rng.randrange(1, 2**63), first, *parts, tuning=known.tuning), finished_in(known)
+            MapDelta(self.rng.randrange(1, 2**63), first, *parts, tuning=known.tuning),
+            finished_in(known),
+            role_in(known),
         )
         members = [one for one in self._present(now_ms) if one.register.cluster == cluster]
         what = f"{len(known.tables)} tables and {len(known.shards)} shards from {len(members)} nodes"

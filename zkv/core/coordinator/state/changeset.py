@@ -15,15 +15,19 @@ from zkv.core.coordinator.state.state import (
     CoordinatorState,
     Counters,
     MapCommand,
+    RoleCommand,
     TableSettings,
 )
 from zkv.core.coordinator.state.stored_settings import command_fields
 from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
+from zkv.core.protocol.new_forms import ROLES
 from zkv.core.protocol.quotas import Quota, Quotas
+from zkv.core.protocol.roles import RoleNotes
 from zkv.core.protocol.settings import ELECTION_MS, LONGEST_ELECTION_MS, MAP_ROW, SPLIT_BYTES, Setting
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor, members_of
+from zkv.core.shard.roles import ShardRole
 from zkv.core.shardmap.messages import ClusterSettings, MapDelta, NodeInfo, TableInfo, finishing
 from zkv.core.staged_names import staged
 from zkv.ids import NodeId, ReplicaId, ShardId, TableId
@@ -69,6 +73,8 @@ class Changeset:
         self._version_floor: int | None = None
         self._protocol = state.protocol
         self._finished_protocol = 0
+        self._role = state.map.role
+        self._role_notes: RoleNotes | None = None
         self._closed_tables = state.closed_tables
 
     def node(self, node: NodeId) -> NodeInfo | None:
@@ -301,6 +307,13 @@ class Changeset:
         assert self._state.map.finished < protocol <= self._protocol
         self._finished_protocol = protocol
 
+    def put_role(self, role: ShardRole, notes: RoleNotes) -> None:
+        """Replace the role of the cluster and its notes. The last release cannot decode the resulting command."""
+        assert role >= self._state.map.role
+        if role != self._state.map.role:
+            self._finished_protocol = self._finished_protocol or self._state.map.finished or ROLES.since
+        self._role, self._role_notes = role, notes
+
     def is_closed(self, table: TableId) -> bool:
         """Whether the table is among the closed tables, with pending changes."""
         return table in self._closed_tables
@@ -395,7 +408,7 @@ class Changeset:
             tuning=self._tuning,
         )
         command = MapCommand(
-            delta=finishing(delta, self._finished_protocol),
+            delta=finishing(delta, self._finished_protocol, self._role),
             counters=counters,
             operators=tuple(plan for number, plan in self._operators.items() if number not in self._finished),
             finished=tuple(self._finished),
@@ -416,5 +429,7 @@ class Changeset:
             closed_tables=self._closed_tables if self._closed_tables != self._state.closed_tables else None,
             **command_fields(self._chosen, self._state.chosen | self._chosen),
         )
+        if self._role_notes is not None:
+            return RoleCommand(**msgspec.structs.asdict(command), role_notes=self._role_notes)
         empty = MapCommand(MapDelta(delta.incarnation, delta.version), counters)
         return None if command == empty else command

@@ -27,10 +27,12 @@ from zkv.core.protocol.backups import BackupTimes
 from zkv.core.protocol.coordinator_group import CoordinatorInfo
 from zkv.core.protocol.election_time import ELECTION_MS_MAX, ElectionSetting
 from zkv.core.protocol.quotas import Quotas
+from zkv.core.protocol.roles import RoleNotes
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.protocol.settings import ELECTION_MS, LONGEST_ELECTION_MS, MAP_ROW, SPLIT_BYTES, Setting
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.key_layout import KvReader, WriteBatch, prefixed_key
+from zkv.core.shard.roles import NO_ROLE, decode_role
 from zkv.core.shardmap.messages import (
     AnyDelta,
     ClusterSettings,
@@ -39,6 +41,7 @@ from zkv.core.shardmap.messages import (
     Partitioner,
     TableInfo,
     finished_in,
+    role_in,
 )
 from zkv.core.shardmap.recoveries import IDS_PER_RECOVERY, is_from_before_recovery
 from zkv.core.shardmap.shard_map import newer_descriptor
@@ -58,6 +61,7 @@ _PROTOCOL: Final = b"cf"
 _FINISHED: Final = b"cF"
 _CLOSED_TABLES: Final = b"cd"
 _RETIRED: Final = b"cR"
+_ROLE, _ROLE_NOTES = b"cS", b"cN"
 _START, _END = b"c", b"d"
 DROPPED_SETTINGS_MAX: Final = 256  # creation requests of dropped tables, kept to recognise a late retry
 
@@ -134,6 +138,12 @@ class MapCommand(Message, frozen=True, gc=False):
         return chosen_in(msgspec.structs.asdict(self))
 
 
+class RoleCommand(MapCommand, frozen=True, gc=False):
+    """A command that also stores the notes of the role. The last release cannot decode it."""
+
+    role_notes: RoleNotes | None = None
+
+
 class _Meta(Message, frozen=True, gc=False):
     incarnation: int
     version: int
@@ -143,6 +153,7 @@ class _Meta(Message, frozen=True, gc=False):
 
 encode: Final = msgspec.msgpack.Encoder().encode
 _command = msgspec.msgpack.Decoder(MapCommand)
+_role_command = msgspec.msgpack.Decoder(RoleCommand)
 _meta = msgspec.msgpack.Decoder(_Meta)
 _table = msgspec.msgpack.Decoder(TableInfo)
 _node = msgspec.msgpack.Decoder(NodeInfo)
@@ -162,7 +173,8 @@ _access = msgspec.msgpack.Decoder(AccessPolicy)
 def decode_command(payload: bytes) -> MapCommand:
     """Decode the payload of a log entry. Raises BadFrame if it is invalid."""
     try:
-        return _command.decode(payload)
+        command = _role_command.decode(payload)
+        return command if command.role_notes is not None else _command.decode(payload)
     except ValueError as error:
         raise BadFrame(str(error)) from error
 
@@ -193,6 +205,7 @@ class CoordinatorState:
         self.leader_zones: dict[str, str] | None = None  # by table name; None: an operator has never set one
         self.backups: BackupTimes = {}
         self.version_floor: int | None = None  # see `first_versions`
+        self.role_notes = RoleNotes()
         self.protocol = 0  # see `admin.cluster_protocol`
         self.closed_tables: tuple[TableId, ...] = ()  # in the map, and dropped through `operators.closing`
 
@@ -203,7 +216,7 @@ class CoordinatorState:
         tables: list[TableInfo] = []
         nodes: list[NodeInfo] = []
         shards: list[ShardDescriptor] = []
-        meta, tuning, finished = _Meta(0, 0, 0, Counters()), ClusterSettings(), 0
+        meta, tuning, finished, role = _Meta(0, 0, 0, Counters()), ClusterSettings(), 0, NO_ROLE
         for key, value in rows.scan(_START, _END):
             match key[:2]:
                 case b"cm":
@@ -231,6 +244,10 @@ class CoordinatorState:
                     state.protocol = value[0]
                 case b"cF":
                     finished = value[0]
+                case b"cS":
+                    role = decode_role(value)
+                case b"cN":
+                    state.role_notes = msgspec.msgpack.decode(value, type=RoleNotes)
                 case b"cd":
                     state.closed_tables = _closed_tables.decode(value)
                 case b"cv":
@@ -256,7 +273,7 @@ class CoordinatorState:
                     raise ValueError(f"unknown kind of coordinator row: {kind!r}")
         everything = (tuple(tables), tuple(nodes), tuple(shards), tuning)
         state.map = IndexedMap(MapSnapshot(meta.incarnation, meta.version, meta.cluster, (), (), *everything))
-        state.map.finished = finished
+        state.map.finished, state.map.role = finished, role
         state.counters = meta.counters
         state._publish_addresses()
         return state
@@ -323,6 +340,8 @@ class CoordinatorState:
             self.protocol = command.protocol
         if command.closed_tables is not None:
             self.closed_tables = command.closed_tables
+        if isinstance(command, RoleCommand):
+            self.role_notes = command.role_notes or self.role_notes
         return True
 
     def _choose(self, values: dict[str, int]) -> None:
@@ -418,6 +437,10 @@ class CoordinatorState:
             changes[_PROTOCOL] = bytes([command.protocol])
         if finished := finished_in(delta):
             changes[_FINISHED] = bytes([finished])
+        if role_in(delta).epoch:
+            changes[_ROLE] = encode(role_in(delta))
+        if isinstance(command, RoleCommand):
+            changes[_ROLE_NOTES] = encode(command.role_notes)
         if command.closed_tables is not None:
             changes[_CLOSED_TABLES] = encode(command.closed_tables)
         changes.update(encode_rows(command.chosen_settings()))

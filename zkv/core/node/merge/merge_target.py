@@ -22,6 +22,7 @@ from zkv.core.shard.merge.entries import (
     target_reject_reason,
 )
 from zkv.core.shard.merge.messages import FetchMergeChunk, MergeChunkReply, MergeOutcomeRequest, MergeRejected
+from zkv.core.shard.roles import ROLE_RECORD, decode_role
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.ids import ShardId
 
@@ -94,7 +95,8 @@ class MergeTarget:
             return
         reason = progress.reject_reason or self._abort_reason(progress, copying)
         if copying.complete:
-            self._finish(hosted, merge, committed=True, reason="")
+            reason = _other_role(hosted)
+            self._finish(hosted, merge, committed=not reason, reason=reason)
         elif reason:
             self._finish(hosted, merge, committed=False, reason=reason)
         elif now_ms - progress.requested_ms >= RETRY_MS and not _disk_full(hosted):
@@ -177,6 +179,15 @@ class MergeTarget:
         if self._logged.get(merge.target) != line:
             self._logged[merge.target] = line
             self._peers.events.append(line)
+
+
+def _other_role(hosted: Shard) -> str:
+    """Why the copied source cannot join the target, or "". The merged shard has one role and one clock (rule 120)."""
+    assert hosted.machine is not None
+    if hosted.machine.role.is_standby:
+        return "the cluster is a standby"
+    is_same = decode_role(hosted.machine.merging.copied_record(ROLE_RECORD)) == hosted.machine.role
+    return "" if is_same else "the role of the cluster has reached only one of the shards"
 
 
 def _disk_full(hosted: Shard) -> str:

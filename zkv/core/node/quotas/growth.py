@@ -19,6 +19,7 @@ from zkv.core.shard.atomic_batch import (
     PutLarge,
     PutPiece,
     PutWithTtl,
+    RaiseClock,
     RaiseVersion,
     ReleaseLocks,
     appended_key,
@@ -81,7 +82,7 @@ class Growth:
         return Priority(max(lowest, Priority.DELETION.value) if empties else lowest)
 
     def _add(self, one: AtomicOperation) -> None:
-        if isinstance(one, CheckVersion | CheckRange | ReleaseLocks | RaiseVersion | EndUpload):
+        if isinstance(one, CheckVersion | CheckRange | ReleaseLocks | RaiseVersion | RaiseClock | EndUpload):
             return
         assert not isinstance(one, PutBlock), "it is unpacked"
         layout = self._layout.of_group(one.key)

@@ -31,6 +31,7 @@ from zkv.core.raft.messages import EntryKind
 from zkv.core.raft.replica import Role
 from zkv.core.shard.eviction import EvictRows, encode
 from zkv.core.shard.key_layout import KvReader, WriteBatch
+from zkv.core.shard.roles import RoleKind
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.messages import TableInfo
@@ -293,8 +294,9 @@ class NodeQuotas:
 
     def _may_propose(self, hosted: Hosted) -> bool:
         machine = hosted.machine
-        is_frozen = machine is None or machine.merging.state.frozen is not None
-        return hosted.replica.is_current and not is_frozen and not self._service.is_paused(hosted.shard)
+        if machine is None or machine.merging.state.frozen is not None or machine.role.kind is not RoleKind.SERVING:
+            return False
+        return hosted.replica.is_current and not self._service.is_paused(hosted.shard)
 
     def _propose(self, hosted: Hosted, entry: EvictRows, keys: int) -> int:
         proposed = self._host.activate(hosted).propose(EntryKind.EVICT_ROWS, encode(entry))

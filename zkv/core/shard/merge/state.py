@@ -106,6 +106,10 @@ class MergeStateMachine:
             absorbing = structs.replace(absorbing, complete=True, counter=entry.counter, floor=entry.floor)
         self.state = structs.replace(self.state, copying=absorbing)
 
+    def copied_record(self, key: bytes) -> bytes | None:
+        """Return a metadata record of the source, once it is copied."""
+        return self._metadata.get(key)
+
     def give_space(self, new_space: Callable[[], int]) -> bool:
         """Assign a space for the copied rows after BeginMerge. Returns whether one was needed."""
         absorbing = self.state.copying

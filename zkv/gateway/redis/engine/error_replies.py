@@ -1,6 +1,6 @@
-"""Decides which reply a client gets for an error of the cluster: LOADING, UNKNOWN or OOM."""
+"""Decides which reply a client gets for an error of the cluster: LOADING, UNKNOWN, OOM or READONLY."""
 
-from zkv.errors import OutOfDiskSpace, QuotaExceeded, StorageError, Timeout, Unavailable, ZkvError
+from zkv.errors import NotServing, OutOfDiskSpace, QuotaExceeded, StorageError, Timeout, Unavailable, ZkvError
 from zkv.gateway.redis.protocol.replies import RedisError
 
 
@@ -12,6 +12,8 @@ def error_reply(error: ZkvError) -> RedisError:
     """
     if error.effect != "none":
         return RedisError(f"UNKNOWN zkv: {error.what}; the write may have been done")
+    if isinstance(error, NotServing):
+        return RedisError(f"READONLY zkv: {error.what}")
     if isinstance(error, QuotaExceeded):
         return RedisError("OOM command not allowed when used memory > 'maxmemory'.")
     if is_full_disk(error):

@@ -5,9 +5,13 @@ import random
 
 from zkv.backup.encryption import Keys, encrypting
 from zkv.backup.format import ArchivedRow, ArchivedTable, Header, Rows
+from zkv.backup.locations import Location
+from zkv.backup.names import parts_prefix
+from zkv.backup.parts import Head, Part, begin_part, part_name, write_head
 from zkv.backup.points.segment import Point, begin_segment
 from zkv.backup.points.timeline import PointName
 from zkv.backup.saving import write_archive
+from zkv.core.client.transactions.open_snapshot import ShardPosition
 from zkv.core.shardmap.messages import Partitioner
 from zkv.ids import TableId
 
@@ -19,7 +23,7 @@ TABLES = tuple(ArchivedTable(name, Partitioner.HASH, 0, b"", 1, ()) for name in 
 def first_segment(name: PointName) -> bytes:
     """The segment with which the log of the backup `saved()` begins."""
     file = io.BytesIO()
-    point = Point(name, 1, name.time_ms, 0, ((TableId(1), ()), (TableId(2), ())))
+    point = Point(name, 1, name.time_ms, 0, tuple((TableId(table), (ShardPosition(b"", 1, True),)) for table in (1, 2)))
     begin_segment(file, point, Header(CREATED_S, 1, TABLES)).close()
     return file.getvalue()
 
@@ -32,3 +36,16 @@ def saved(keys: Keys = (), *, value_bytes: int = 20) -> bytes:
         pieces = (Rows(number % 2, (row,)) for number, row in enumerate(rows))
         write_archive(stream, Header(CREATED_S, 1, TABLES), pieces, lambda rows: None)
     return file.getvalue()
+
+
+def save_in_parts(location: Location, name: str, run: str = "0a", header: Header | None = None) -> list[str]:
+    """Store a backup of three parts of equal size, with one row each. Returns the names of their files."""
+    header, sizes = header or Header(CREATED_S, 1, TABLES), dict[str, int]()
+    for number in range(3):
+        with location.writing(parts_prefix(name) + part_name(run, number), sizes) as file:
+            begin_part(file, part_name(run, number))
+            write_archive(file, header, iter([Rows(0, (ArchivedRow(b"%d" % number, b"v", 1, 0),))]), lambda rows: None)
+    parts = tuple(Part(file.rpartition("/")[2], size) for file, size in sizes.items())
+    with location.writing(name) as file:
+        write_head(file, Head(name, header, parts))
+    return list(sizes)

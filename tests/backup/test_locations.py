@@ -31,6 +31,9 @@ def test_files_are_written_listed_read_and_deleted(place: str, keys: tuple[bytes
             file.write(content[3:])
     assert [one.name for one in location.list()] == list(files)
     assert [one.name for one in location.list("a.log/")] == ["a.log/1/x"]
+    for after, later in [("", ["a", "b"]), ("a", ["b"]), ("b", [])]:
+        assert sorted(one.name for one in location.store.files_after("", after)) == later
+    assert [one.name for one in location.store.files_after("a.log/1/", "a.log/1/w")] == ["a.log/1/x"]
     with location.store.open("a.log/1/x") as file:
         assert (b"secret" in file.read()) == (not keys)
     for name, content in files.items():
@@ -78,7 +81,7 @@ def test_reader_never_gets_bytes_of_a_replacement(place: str) -> None:
 @pytest.mark.slow
 def test_refusals_of_s3_name_their_cause(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
     monkeypatch.setattr(buckets, "PARTS_MAX", 0)
-    with pytest.raises(TooLarge, match="maximum of one in S3"), open_location(s3).writing("a") as file:
+    with pytest.raises(TooLarge, match="maximum of one file in S3"), open_location(s3).writing("a") as file:
         file.write(b"1")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
     with pytest.raises(OSError, match="SignatureDoesNotMatch"):

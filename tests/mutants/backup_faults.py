@@ -49,7 +49,7 @@ FAULTS = (
         "continuous backup builds on a shortened file",
         "100",
         "none of the later points can be restored",
-        (Edit("zkv/backup/points/chain_watch.py", "if sizes[name] != self._whole[name]:", "if False:"),),
+        (Edit("zkv/backup/points/chain_watch.py", "if sizes[name] != self.whole[name]:", "if False:"),),
         tests=("tests/backup/test_chain_watch.py",),
         seeds=0,
         why="the simulator has no backup files",

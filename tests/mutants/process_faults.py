@@ -82,7 +82,7 @@ FAULTS = (
         "backup omits large values",
         "backups",
         "a restored table lacks its large values",
-        Edit("zkv/backup/saving.py", "page if len(rows) < len(page) else ():", "():"),
+        Edit("zkv/backup/saving.py", "page if len(rows) < len(page) else ()", "()"),
         ("tests/cluster/test_backup_parts.py",),
     ),
     _fault(

@@ -6,12 +6,13 @@ import shutil
 from collections.abc import Container, Iterator
 from contextlib import contextmanager
 from tempfile import TemporaryFile
-from typing import BinaryIO, Protocol
+from typing import BinaryIO, Protocol, cast
 
 from zkv.backup.encryption import Keys, decrypting
-from zkv.backup.format import Content, Header, NeedsRows, PieceSize, read_archive, skim_archive
-from zkv.backup.locations import Location
+from zkv.backup.format import HEAD_MAGIC, Content, Header, NeedsRows, PieceSize, read_archive, skim_archive
+from zkv.backup.locations import CountedReads, Location
 from zkv.backup.names import backups_in, named
+from zkv.backup.parts import Head, read_head
 from zkv.backup.points.timeline import shown_time
 from zkv.errors import InvalidRequest
 
@@ -60,6 +61,18 @@ class FileArchive:
         self._check_time(header)
         return header, contents
 
+    def head(self, name: str) -> Head | None:
+        """Return the head if the file is that of a backup in parts, whose name in its location is `name`."""
+        try:
+            stream = decrypting(self._file, self._keys)
+            if stream.read(len(HEAD_MAGIC)) != HEAD_MAGIC:
+                return None
+        except InvalidRequest:
+            return None  # `read` raises it
+        head = read_head(stream, name)
+        self._check_time(head.header)
+        return head
+
     def _check_time(self, header: Header) -> None:
         if self._keys and header.created_s < self._named_s:
             what = f"the backup is older than its name says: it was saved at {shown_time(header.created_s * 1_000)}"
@@ -67,6 +80,24 @@ class FileArchive:
 
     def tell(self) -> int:
         return self._file.tell()
+
+
+class PartedArchive:
+    """An Archive that consists of parts."""
+
+    def __init__(self, location: Location, head: Head) -> None:
+        self.name = location.address(head.name)
+        self.size = sum([part.size for part in head.parts])
+        self.head = head
+        self._location = location
+        self._reads = CountedReads(location)
+
+    def read(self) -> tuple[Header, Iterator[Content]]:
+        self._reads = CountedReads(self._location)
+        return self.head.header, cast(Iterator[Content], self.head.skim(self._reads.reading, lambda table: True))
+
+    def tell(self) -> int:
+        return self._reads.tell()
 
 
 @contextmanager
@@ -79,7 +110,8 @@ def stored_archive(location: Location, name: str, *, check_time: bool = True) ->
     backup = named(name) if check_time else None
     address, named_s = location.address(name), backup.created_s if backup else 0
     with location.store.open(name) as file, streamed_archive(address, file, location.keys, named_s) as archive:
-        yield archive
+        head = archive.head(name)
+        yield archive if head is None else PartedArchive(location, head)
 
 
 @contextmanager
@@ -96,7 +128,7 @@ def unless_deleted(location: Location, name: str) -> Iterator[None]:
 
 
 @contextmanager
-def streamed_archive(name: str, file: BinaryIO, keys: Keys, named_s: int = 0) -> Iterator[Archive]:
+def streamed_archive(name: str, file: BinaryIO, keys: Keys, named_s: int = 0) -> Iterator[FileArchive]:
     """Make an Archive of an open file, from its present position on.
 
     A pipe, or a file that is not at its start, is first copied to a temporary file, which can be read twice. The copy

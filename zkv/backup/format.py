@@ -10,6 +10,9 @@ versions 1 and 2 have a subset of these messages, so they are read in the same w
 
 If _HAS_SIZES follows the compressed Header within its piece, each later piece ends with a PieceSize. A check of the
 backup then need not decompress the rows. The tuned settings can follow _HAS_SIZES, as a map in msgpack.
+
+A segment (`points.segment`), and each file of a backup in parts (`parts`), has a *preface* before all this: another
+magic, the length and the CRC-32 of a value (4 bytes each), and that value in msgpack.
 """
 
 import os
@@ -40,6 +43,8 @@ from zkv.errors import InvalidRequest
 MAGIC: Final = b"zkv backup 4\n"
 _UNFINISHED_MAGIC: Final = b"zkv backup 3\n"
 READABLE_MAGICS: Final = (b"zkv backup 1\n", b"zkv backup 2\n", _UNFINISHED_MAGIC, MAGIC)
+HEAD_MAGIC: Final = b"zkv backup P\n"  # the last release refuses it as another version
+PART_MAGIC: Final = b"zkv partial 1"
 _NAME: Final = b"zkv backup "
 _LEVEL: Final = 1  # of zlib; higher ones are several times slower
 _SAMPLE_BYTES: Final = 32 * 1024  # show whether to compress the rest, which takes most of the time of a backup
@@ -48,6 +53,7 @@ _THREADS: Final = 2  # that compress; more would wait for the thread that reads 
 _WAITING_MAX: Final = 2 * _THREADS  # pieces in memory
 _FIELD_BYTES: Final = 4
 _PIECE_BYTES_MAX: Final = 16 * 1024 * 1024  # before and after compression
+_PREFACE_BYTES_MAX: Final = 64 * 1024 * 1024
 _END_BYTES_MAX: Final = 128  # of the last piece with its length and checksum
 _HAS_SIZES: Final = b"sizes"
 _SIZE: Final = Struct(">III")
@@ -196,10 +202,11 @@ class ArchiveWriter:
     """Writes one backup to a stream, piece by piece. The backup is complete only after `close`.
 
     Threads compress the large pieces while the caller reads further rows. Only the caller's thread writes the stream.
+    `size` is the number of bytes in the pieces so far, before their compression.
     """
 
     def __init__(self, file: BinaryIO, header: Header) -> None:
-        self.rows = 0
+        self.rows = self.size = 0
         self._file = file
         self._checksum = 0
         self._threads = ThreadPoolExecutor(_THREADS, "zkv-compress")
@@ -237,6 +244,7 @@ class ArchiveWriter:
 
     def _write(self, message: Content | End) -> None:
         data, suffix = _encode(message), _suffix(message)
+        self.size += len(data)
         if len(data) < _SAMPLE_BYTES and not self._waiting:
             self._store(_compressed(data) + suffix)
         else:
@@ -265,6 +273,21 @@ def _compressed(data: bytes) -> bytes:
     return bytes(_codec.compress(data, _LEVEL)) if is_compressible else zlib.compress(data, zlib.Z_NO_COMPRESSION)
 
 
+def write_preface(file: BinaryIO, magic: bytes, value: object) -> None:
+    """Write the magic and the value that precede the backup in a file."""
+    data = _encode(value)
+    file.write(magic + len(data).to_bytes(_FIELD_BYTES, "big") + zlib.crc32(data).to_bytes(_FIELD_BYTES, "big") + data)
+
+
+def read_preface[T](file: BinaryIO, kind: type[T]) -> T | None:
+    """Read the value that follows the magic of a preface. Returns None if it is damaged."""
+    size, checksum = [int.from_bytes(file.read(_FIELD_BYTES), "big") for _ in range(2)]
+    data = file.read(min(size, _PREFACE_BYTES_MAX))
+    with suppress(ValueError):
+        return msgspec.msgpack.decode(data, type=kind) if zlib.crc32(data) == checksum else None
+    return None
+
+
 def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Content]]:
     """Read the header of a backup, and return it with an iterator over the pieces that have rows.
 
@@ -275,9 +298,17 @@ def read_archive(file: BinaryIO) -> tuple[Header, Iterator[Content]]:
     return header, cast(Iterator[Content], pieces)
 
 
-def skim_archive(file: BinaryIO, needs_rows: NeedsRows) -> tuple[Header, Iterator[Content | PieceSize]]:
-    """As `read_archive`, but a piece whose rows are not needed can be a PieceSize. Its checksum is still verified."""
-    magic = file.read(len(MAGIC))
+def skim_archive(
+    file: BinaryIO, needs_rows: NeedsRows, magic: bytes = b""
+) -> tuple[Header, Iterator[Content | PieceSize]]:
+    """As `read_archive`, but a piece whose rows are not needed can be a PieceSize. Its checksum is still verified.
+
+    `magic` has the first bytes of the file, if the caller has read them.
+    """
+    magic = magic or file.read(len(MAGIC))
+    if magic in (HEAD_MAGIC, PART_MAGIC):
+        advice = "give the path or URL of its file NAME.zkv, beside which NAME.parts/ must be"
+        raise InvalidRequest("the backup consists of parts, and this is only one of its files", advice=advice)
     if magic not in READABLE_MAGICS:
         is_other = magic.startswith(_NAME)
         what = "the backup has another format version" if is_other else "the file is not a backup of zkv"

@@ -58,6 +58,10 @@ class Location:
         """Delete the file, if it exists."""
         self.store.delete(name)
 
+    def sizes(self, prefix: str) -> dict[str, int]:
+        """Return the size of each file directly under a prefix, by its name."""
+        return {file.name: file.size for file in self.store.children(prefix)[0]}
+
     def list(self, prefix: str = "") -> "StoredFiles":
         """Return all files under a prefix at any depth, sorted by name. The prefix is "" or ends with "/"."""
         files, inner = self.store.children(prefix)
@@ -65,6 +69,29 @@ class Location:
 
 
 StoredFiles = list[Stored]
+
+
+class CountedReads:
+    """Reads files of a location, and counts the stored bytes that it has passed, for a progress bar."""
+
+    def __init__(self, location: Location) -> None:
+        self._location = location
+        self._passed = 0
+        self._file: BinaryIO | None = None
+
+    def tell(self) -> int:
+        """Return the bytes so far."""
+        return self._passed + (self._file.tell() if self._file is not None else 0)
+
+    @contextmanager
+    def reading(self, name: str) -> Iterator[BinaryIO]:
+        """Provide a stream as `Location.reading` does."""
+        with self._location.store.open(name) as file:
+            self._file = file
+            try:
+                yield decrypting(file, self._location.keys)
+            finally:
+                self._file, self._passed = None, self._passed + file.tell()
 
 
 def open_location(text: str, keys: Keys = ()) -> Location:

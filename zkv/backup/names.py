@@ -4,6 +4,7 @@ zkv-TIME.zkv           a backup of all tables; TIME is in UTC
 zkv-TIME-SERIES.zkv    a backup of some tables; SERIES is a hash of their names
 zkv-TIME.WRITER.zkv    a backup of all tables by a continuous backup; WRITER is random, so two never have one name
 zkv-TIME.WRITER.log/   the changes after the backup of the same name
+NAME.parts/            the rows of the backup NAME.zkv, if that is large (see `parts`)
 """
 
 import re
@@ -26,9 +27,9 @@ _NAME: Final = re.compile(r"zkv-([0-9]{8}T[0-9]{6}Z)(?:-([0-9a-f]{8})|\.[0-9a-f]
 class Backup(NamedTuple):
     """A backup in a location, as far as the names and sizes of the files describe it.
 
-    `series` identifies the selection of tables, and is "" for a backup of all tables. A continuous backup also has a
-    log of later changes. `log` is the size of that log in bytes, or 0 without a log, and `log_until_s` is the time of
-    its last point.
+    `series` identifies the selection of tables, and is "" for a backup of all tables. `size` includes the parts. A
+    continuous backup also has a log of later changes. `log` is the size of that log in bytes, or 0 without a log, and
+    `log_until_s` is the time of its last point.
     """
 
     name: str
@@ -68,6 +69,17 @@ def log_prefix(name: str) -> str:
     return f"{name.removesuffix('.zkv')}.log/"
 
 
+def parts_prefix(name: str) -> str:
+    """Return the prefix under which the backup `name` has its parts."""
+    return f"{name.removesuffix('.zkv')}.parts/"
+
+
+def backup_of_parts(prefix: str) -> str | None:
+    """Return the name of the backup whose parts have this prefix, or None if it is no such prefix."""
+    name = f"{prefix.removesuffix('.parts/')}.zkv"
+    return name if named(name) is not None and prefix == parts_prefix(name) else None
+
+
 def backup_of_log(prefix: str) -> str | None:
     """Return the name of the backup whose log has this prefix, or None if the prefix is not that of a log."""
     name = f"{prefix.removesuffix('.log/')}.zkv"
@@ -92,5 +104,7 @@ def backups_in(location: Location) -> list[Backup]:
             log = location.list(log_prefix(file.name)) if log_prefix(file.name) in prefixes else []
             until_ms = max([point.time_ms for point in Timeline([one.name for one in log]).points], default=0)
             log_bytes = sum(max(one.size, 1) for one in log)
-            found.append(backup._replace(size=file.size, log=log_bytes, log_until_s=until_ms / 1_000))
+            parts = location.sizes(parts_prefix(file.name)) if parts_prefix(file.name) in prefixes else {}
+            size = file.size + sum(parts.values())
+            found.append(backup._replace(size=size, log=log_bytes, log_until_s=until_ms / 1_000))
     return found

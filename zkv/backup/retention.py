@@ -8,14 +8,14 @@ A job is known by its retention and by whether it is continuous. Each job's back
 deletes a backup that another one keeps. A backup without a promise counts for every job.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from functools import cache
 from typing import NamedTuple
 
 from zkv.backup.archives import stored_archive, unless_deleted
 from zkv.backup.locations import Location
-from zkv.backup.names import ABANDONED_S, Backup, backup_of_log, named
+from zkv.backup.names import ABANDONED_S, Backup, backup_of_log, backup_of_parts, named
 from zkv.backup.owners.inventory import Inventory
 from zkv.backup.owners.marks import Label, Promise, file_of, write_mark
 from zkv.backup.restorable import verify_archive
@@ -163,13 +163,25 @@ def prune(
             result.spared.extend([one.name for one in old if one in kept])
     if not dry_run:
         for name in result.deleted:
-            location.delete(name)  # before its log, so that no backup has a log with a gap
-        gone = [*result.deleted, *found.deleted_before()]
-        _delete_leftovers(location, gone, now_s)
+            location.delete(name)  # before its parts and its log, so that no backup has a gap
+        delete_abandoned_parts(location, now_s, result.deleted)
+        _delete_leftovers(location, [*result.deleted, *found.deleted_before()], now_s)
         marks: list[Promise | Label] = [*found.promises, *found.labels]
         for mark in [one for one in marks if one.backup in result.deleted]:
             location.delete(file_of(mark))
     return result
+
+
+def delete_abandoned_parts(location: Location, now_s: float, deleted: Container[str] = ()) -> None:
+    """Delete the parts of the `deleted` backups, and those of backups that were killed. Raises OSError."""
+    files, prefixes = location.store.children("")
+    present = {file.name for file in files}
+    for prefix in prefixes:
+        name = backup_of_parts(prefix)
+        parts = [] if name is None or name in present else location.list(prefix)
+        is_left = name in deleted or all(now_s - file.modified_s > ABANDONED_S for file in parts)
+        for file in parts if is_left else ():
+            location.delete(file.name)
 
 
 def _delete_leftovers(location: Location, deleted: Sequence[str], now_s: float) -> None:

@@ -62,6 +62,9 @@ class Bucket:
         allow_http = any(endpoint.startswith("http:") for endpoint in endpoints)
         self._requests = Requests(bucket, prefix.strip("/"), allow_http=allow_http)
 
+    def __reduce__(self) -> tuple[type["Bucket"], tuple[str]]:
+        return Bucket, (self._url,)
+
     def address(self, name: str) -> str:
         return f"{self._url}/{name}"
 
@@ -79,6 +82,11 @@ class Bucket:
     def children(self, prefix: str) -> tuple[list[Stored], list[str]]:
         address = self.address(prefix)
         return self._requests.send(address, s3_listing.PAGE_BYTES, lambda client: s3_listing.children(client, prefix))
+
+    def files_after(self, prefix: str, after: str) -> list[Stored]:
+        return self._requests.send(
+            self.address(prefix), s3_listing.PAGE_BYTES, lambda client: s3_listing.files_after(client, prefix, after)
+        )
 
     def delete(self, name: str) -> None:
         self._requests.send(self.address(name), 0, lambda client: client.delete(name))
@@ -109,8 +117,8 @@ class _Upload(io.RawIOBase):
     def write(self, data: Any, /) -> int:
         self._size += len(data)
         if self._size > PART_BYTES * PARTS_MAX:
-            what = f"the backup is larger than {PART_BYTES * PARTS_MAX} bytes, the maximum of one in S3"
-            raise TooLarge(what, advice="save fewer tables at a time, or to a directory or a pipe")
+            what = f"the backup is larger than {PART_BYTES * PARTS_MAX} bytes, the maximum of one file in S3"
+            raise TooLarge(what, advice="save to s3://BUCKET/PREFIX/, which has no limit after `zkv upgrade finish`")
         self._unsent.append(bytes(data))
         if self._size >= PART_BYTES:
             self._requests.send_in_parts(self._address, PART_BYTES, self._send_unsent)

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 from http.client import HTTPException, HTTPResponse
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from urllib.error import HTTPError
 from urllib.parse import quote, unquote_plus, urlencode
 from urllib.request import urlopen
@@ -22,6 +22,9 @@ from obstore.store import S3Store
 
 from zkv.backup.s3_requests import deadline_s
 from zkv.backup.stores import Stored
+
+if TYPE_CHECKING:
+    from obstore import ObjectMeta
 
 PAGE_BYTES: Final = 512 * 1024  # about those of 1,000 names
 _SIGNATURE_TIME: Final = timedelta(minutes=15)
@@ -37,8 +40,20 @@ def children(client: S3Store, prefix: str) -> tuple[list[Stored], list[str]]:
         found = client.list_with_delimiter(prefix or None)
     except InvalidPathError:
         return children_by_pages(client, prefix)
-    files = [Stored(file["path"], file["size"], file["last_modified"].timestamp()) for file in found["objects"]]
-    return files, [f"{inner}/" for inner in found["common_prefixes"]]
+    return [*map(_stored, found["objects"])], [f"{inner}/" for inner in found["common_prefixes"]]
+
+
+def files_after(client: S3Store, prefix: str, after: str) -> list[Stored]:
+    """Return the files that `Store.files_after` returns. S3 skips the earlier names."""
+    try:
+        files = [*map(_stored, client.list(prefix or None, offset=after or None).collect())]
+    except InvalidPathError:
+        files = children_by_pages(client, prefix)[0]
+    return [file for file in files if file.name > after and "/" not in file.name.removeprefix(prefix)]
+
+
+def _stored(file: "ObjectMeta") -> Stored:
+    return Stored(file["path"], file["size"], file["last_modified"].timestamp())
 
 
 def children_by_pages(client: S3Store, prefix: str) -> tuple[list[Stored], list[str]]:

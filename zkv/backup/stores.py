@@ -41,6 +41,9 @@ class Store(Protocol):
     def children(self, prefix: str) -> tuple[list[Stored], list[str]]:
         """Return the files and the further prefixes directly under a prefix. A prefix is "" or ends with "/"."""
 
+    def files_after(self, prefix: str, after: str) -> list[Stored]:
+        """Return those files directly under a prefix whose whole names sort after `after`."""
+
     def delete(self, name: str) -> None:
         """Delete the file, if it exists."""
 
@@ -70,6 +73,12 @@ class Directory:
         return (self._root / name).open("rb")
 
     def children(self, prefix: str) -> tuple[list[Stored], list[str]]:
+        return self._children(prefix, "")
+
+    def files_after(self, prefix: str, after: str) -> list[Stored]:
+        return self._children(prefix, after)[0]
+
+    def _children(self, prefix: str, after: str) -> tuple[list[Stored], list[str]]:
         files: list[Stored] = []
         try:
             entries = list(os.scandir(self._root / prefix))
@@ -77,7 +86,7 @@ class Directory:
             if prefix:
                 return files, []
             raise
-        for entry in [one for one in entries if one.is_file()]:
+        for entry in [one for one in entries if prefix + one.name > after and one.is_file()]:
             with suppress(FileNotFoundError):  # renamed or deleted meanwhile
                 files.append(Stored(prefix + entry.name, entry.stat().st_size, entry.stat().st_mtime))
         return files, [f"{prefix}{one.name}/" for one in entries if one.is_dir(follow_symlinks=False)]

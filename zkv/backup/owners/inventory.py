@@ -1,17 +1,18 @@
 """Finds the cluster of each backup in a location, and the owner of that location."""
 
 from collections import Counter
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import BinaryIO, Final
 
 from zkv.backup.encryption import decrypting, is_encrypted
-from zkv.backup.format import read_archive
 from zkv.backup.interruptions import check_interruption
 from zkv.backup.locations import Location
 from zkv.backup.names import Backup, backups_in
 from zkv.backup.owners.claims import owner_at
 from zkv.backup.owners.marks import claims_in, cluster_name, labels_in, promises_in
 from zkv.backup.owners.samples import Sample, continues, sample_of
+from zkv.backup.parts import read_backup
 from zkv.backup.points.segment import read_segment
 from zkv.backup.points.stored import timeline_of
 from zkv.errors import InvalidRequest
@@ -77,13 +78,17 @@ class Inventory:
     def sample(self, backup: Backup) -> Sample | None:
         """Read the beginning of a backup. Returns None if it is damaged, has another key, or cannot be opened."""
         check_interruption()
-        with suppress(InvalidRequest, OSError), self._location.store.open(backup.name) as file:
-            stream = self._decrypted(file)
+        with suppress(InvalidRequest, OSError), self._reading(backup.name) as stream:
             try:
-                return sample_of(*read_archive(stream))
+                return sample_of(*read_backup(stream, backup.name, self._reading))
             except InvalidRequest:
                 self._damaged.add(backup.name)
         return None
+
+    @contextmanager
+    def _reading(self, name: str) -> Iterator[BinaryIO]:
+        with self._location.store.open(name) as file:
+            yield self._decrypted(file)
 
     def _decrypted(self, file: BinaryIO) -> BinaryIO:
         """Decrypt a file, unless it was saved before the job had a key."""
@@ -91,8 +96,8 @@ class Inventory:
 
     def _cluster_of_log(self, backup: Backup) -> str:
         for name in timeline_of(self._location, backup.name).points[:1] if backup.log else ():
-            with suppress(InvalidRequest, OSError), self._location.store.open(name.file) as file:
-                return cluster_name(read_segment(self._decrypted(file), name)[0].cluster)
+            with suppress(InvalidRequest, OSError), self._reading(name.file) as file:
+                return cluster_name(read_segment(file, name)[0].cluster)
         return ""
 
     def _infer(self, series: list[Backup]) -> None:

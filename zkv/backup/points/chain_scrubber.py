@@ -1,14 +1,13 @@
 """Reads the chain of a continuous backup slowly and repeatedly, to find changed bytes and archived files."""
 
+import itertools
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from itertools import takewhile
-from typing import Final
+from contextlib import AbstractContextManager, contextmanager, suppress
+from typing import BinaryIO, Final
 
-from zkv.backup.encryption import decrypting
-from zkv.backup.format import skim_archive
-from zkv.backup.locations import Location
+from zkv.backup.locations import CountedReads, Location
+from zkv.backup.parts import skim_backup
 from zkv.backup.points.chain_watch import ChainWatch
 from zkv.backup.points.segment import read_segment
 from zkv.backup.points.timeline import PointName
@@ -58,7 +57,7 @@ class ChainScrubber:
         files = [(chain[0].base, None), *[(one.file, one) for one in chain]] if chain else []
         for name, point in files:
             try:
-                yield from takewhile(lambda _: self._watch.chain[0] == chain[0], self._read(name, point))
+                yield from itertools.takewhile(lambda _: self._watch.chain[0] == chain[0], self._read(name, point))
             except InvalidRequest as error:
                 self._watch.damage[name] = f"{name}: {error.what}"
                 return
@@ -70,11 +69,17 @@ class ChainScrubber:
             self._note(refusals[0])
 
     def _read(self, name: str, point: PointName | None) -> Iterator[int]:
+        reads = CountedReads(self._location)
+        files = counted = 0
+
+        def reading(name: str) -> AbstractContextManager[BinaryIO]:
+            nonlocal files
+            files += 1
+            return reads.reading(name)
+
         yield FILE_BYTES
-        with self._location.checking(), self._location.store.open(name) as file:
-            stream, counted = decrypting(file, self._location.keys), 0
-            pieces = skim_archive(stream, lambda table: False)[1] if point is None else read_segment(stream, point)[2]
-            for _ in pieces:
-                before, counted = counted, file.tell()
+        with self._location.checking(), reading(name) as file:
+            pieces = read_segment(file, point)[2] if point else skim_backup(file, name, reading, lambda _: False)[1]
+            for _ in itertools.chain(pieces, [None]):
+                before, counted = counted, reads.tell() + (files - 1) * FILE_BYTES
                 yield counted - before
-            yield file.tell() - counted

@@ -16,6 +16,7 @@ from zkv.backup.origins import Origins
 from zkv.backup.owners.duties import adopt, after_backup
 from zkv.backup.owners.inventory import Inventory
 from zkv.backup.owners.marks import Label, cluster_name
+from zkv.backup.part_saving import Savers, save_backup
 from zkv.backup.points.chain_scrubber import BYTES_PER_S, ChainScrubber
 from zkv.backup.points.chain_watch import ChainWatch
 from zkv.backup.points.merging import checked_segment
@@ -29,6 +30,7 @@ from zkv.backup.tuned_settings import archived_settings
 from zkv.backup.users import archived_access
 from zkv.client.runners import run
 from zkv.core.client.retry_policy import is_temporary
+from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.protocol.backups import BackupKind
 from zkv.core.protocol.quotas import Quota
 from zkv.errors import InvalidRequest, NoSuchTable, SnapshotGone, ZkvError
@@ -43,7 +45,7 @@ class Settings(NamedTuple):
 
     `keep_changes_s` is how long the shards keep their changes for the next point. `timeout_s` applies to each request
     for rows. With `adopt`, the cluster owns the location from the first point on. The chain is read back at
-    `scrub_bytes_per_s`.
+    `scrub_bytes_per_s`. For `connect` and `processes`, see `Savers`.
     """
 
     every_s: float
@@ -54,6 +56,8 @@ class Settings(NamedTuple):
     timeout_s: float
     adopt: bool = False
     scrub_bytes_per_s: int = BYTES_PER_S
+    connect: Callable[[], zkv.Client] | None = None
+    processes: int | None = None
 
 
 class Follower:
@@ -78,7 +82,9 @@ class Follower:
         self._recorded = recorded
         every_ms, keep_ms = round(settings.every_s * 1_000), round(settings.keep_changes_s * 1_000)
         self._watch = ChainWatch(location)
-        self._recorder = Recorder(every_ms, keep_ms, _now_ms, lambda: token_hex(8), self._watch.writing, self._header)
+        self._recorder = Recorder(
+            every_ms, keep_ms, _now_ms, lambda: token_hex(8), self._watch.writing, self._header, self._save_full
+        )
         self._unchecked = 0  # attempts at a point since the last check
         self._damaged = 0  # files, as of that check
         self._last: Point | None = None
@@ -178,6 +184,10 @@ class Follower:
         point = run(self._client.ask, record_point(self._recorder, previous), self._settings.timeout_s)
         self._recorded(point)
         return point
+
+    def _save_full(self, name: str, header: Header, snapshot: OpenSnapshot) -> None:
+        savers = Savers(self._client, self._settings.timeout_s, self._settings.connect, self._settings.processes)
+        save_backup(savers, self._location, name, header, snapshot, lambda rows: None, self._watch.whole)
 
     def _renew_full(self, thread: ThreadPoolExecutor) -> None:
         assert self._last is not None

@@ -5,14 +5,15 @@ is the valid one. If a segment has all rows of a shard, the older files count no
 """
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import BinaryIO, Protocol
 
 from msgspec.structs import replace
 
 from zkv.backup.encryption import WrongKey
-from zkv.backup.format import ArchivedRow, Content, Header, LargePart, Rows, read_archive
+from zkv.backup.format import ArchivedRow, Content, Header, LargePart, Rows
+from zkv.backup.parts import Reading, read_backup
 from zkv.backup.points.ages import Ages
 from zkv.backup.points.segment import Point, read_segment
 from zkv.backup.points.timeline import NO_PARENT, PointName
@@ -22,8 +23,6 @@ from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.errors import InvalidRequest
 from zkv.ids import TableId
-
-Reading = Callable[[str], AbstractContextManager[BinaryIO]]  # see Location
 
 
 class KeySet(Protocol):
@@ -153,7 +152,7 @@ def _contents(reading: Reading, chain: Sequence[PointName], tables: dict[TableId
             yield from _counting(point, contents, tables)
         if name.parent == NO_PARENT:
             with _opened(reading, name.base) as file:
-                base, contents = read_archive(file)
+                base, contents = read_backup(file, name.base, reading)
                 check_base(base, header)
                 yield from _counting(point, contents, tables)
         for table, shards in known:

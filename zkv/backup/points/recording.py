@@ -25,7 +25,7 @@ from zkv.core.shard.descriptor import ShardState
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
 from zkv.core.shardmap.messages import finished_in
 from zkv.core.staged_names import staged
-from zkv.errors import NoSuchTable, Unavailable, ZkvError
+from zkv.errors import NoSuchTable, TooLarge, Unavailable, ZkvError
 
 _SHARDS_AT_A_TIME: Final = 16  # each with a page of up to 1 MiB
 _WHOLE_AT_A_TIME: Final = 4  # so that shards are released early, and a restore finds few sorted runs
@@ -38,7 +38,8 @@ class Recorder(NamedTuple):
 
     `every_ms` is the planned time between two points, and `keep_ms` is how long the shards keep their changes. `now_ms`
     returns the time since 1970, and `new_id` 16 random hexadecimal digits. `writing` creates a file, like
-    `Location.writing`. `header` adds the users and the quotas to a header.
+    `Location.writing`. `header` adds the users and the quotas to a header. `save_full` saves a snapshot as the full
+    backup of that name, which can then have parts. Without it, a full backup is one file.
     """
 
     every_ms: int
@@ -47,13 +48,15 @@ class Recorder(NamedTuple):
     new_id: Callable[[], str]
     writing: Callable[[str], AbstractContextManager[BinaryIO]]
     header: Callable[[Header], Header]
+    save_full: Callable[[str, Header, OpenSnapshot], object] | None = None
 
 
 def record_point(recorder: Recorder, previous: Point | None) -> Steps[Point]:
     """Take a snapshot, save its changes since `previous` as a segment, and return the new point.
 
     The point begins a new full backup instead if `previous` is None, is of another cluster, or is so old that the
-    shards no longer keep the changes since then. Raises ZkvError or OSError.
+    shards no longer keep the changes since then. It also does if the changes are too large for one file. Raises
+    ZkvError or OSError.
     """
     cluster = (yield from result_of(admin.shard_map())).cluster
     if previous and (previous.cluster != cluster or recorder.now_ms() - previous.name.time_ms > previous.keep_ms):
@@ -64,8 +67,10 @@ def record_point(recorder: Recorder, previous: Point | None) -> Steps[Point]:
         yield from _check_tables(snapshot)
         point = _point(recorder, previous, snapshot, cluster, time_ms)
         yield from _write(recorder, point, snapshot)
-    except ZkvError, OSError:
+    except (ZkvError, OSError) as error:
         yield CloseRequest(snapshot.number)
+        if previous and isinstance(error, TooLarge):
+            return (yield from record_point(recorder, None))
         raise
     yield CloseRequest(snapshot.number)
     return point
@@ -97,21 +102,29 @@ def _write(recorder: Recorder, point: Point, snapshot: OpenSnapshot) -> Steps[No
     tables: tuple[ArchivedTable, ...] = tuple([archived_table(*one) for one in snapshot.tables.values()])
     finished = finished_in((yield from result_of(admin.shard_map())))
     header = recorder.header(Header(point.name.time_ms // 1_000, snapshot.newest, tables, finished=finished))
-    is_first = point.name.parent == NO_PARENT
-    with recorder.writing(point.name.base if is_first else point.name.file) as file:
-        writer = ArchiveWriter(file, header) if is_first else begin_segment(file, point, header)
-        shards = [
-            _Shard(place, name, TableReader(snapshot, name, number, headers=True), None if one.is_whole else {})
-            for place, (name, (_, positions)) in enumerate(zip(snapshot.tables, point.tables, strict=True))
-            for number, one in enumerate(positions)
-        ]
-        while shards:
-            some, shards = shards[:_SHARDS_AT_A_TIME], shards[_SHARDS_AT_A_TIME:]
-            yield from _copy(some, writer)
-        writer.close()
-    if is_first:
+    if point.name.parent != NO_PARENT:
         with recorder.writing(point.name.file) as file:
-            begin_segment(file, point, header).close()
+            yield from _write_rows(point, snapshot, begin_segment(file, point, header))
+        return
+    if recorder.save_full is not None:
+        recorder.save_full(point.name.base, header, snapshot)
+    else:
+        with recorder.writing(point.name.base) as file:
+            yield from _write_rows(point, snapshot, ArchiveWriter(file, header))
+    with recorder.writing(point.name.file) as file:
+        begin_segment(file, point, header).close()
+
+
+def _write_rows(point: Point, snapshot: OpenSnapshot, writer: ArchiveWriter) -> Steps[None]:
+    shards = [
+        _Shard(place, name, TableReader(snapshot, name, number, headers=True), None if one.is_whole else {})
+        for place, (name, (_, positions)) in enumerate(zip(snapshot.tables, point.tables, strict=True))
+        for number, one in enumerate(positions)
+    ]
+    while shards:
+        some, shards = shards[:_SHARDS_AT_A_TIME], shards[_SHARDS_AT_A_TIME:]
+        yield from _copy(some, writer)
+    writer.close()
 
 
 class _Shard(NamedTuple):

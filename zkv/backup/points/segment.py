@@ -1,17 +1,14 @@
 """The file format of a segment, which has the changes of one point of a continuous backup.
 
-A segment has MAGIC, the length and the CRC-32 of a Point (4 bytes each), the Point in msgpack, and then a whole file of
-`zkv.backup.format`. That file has each changed row once, and marks a deleted row by the version 0. The first segment of
-a log has no rows, because the full backup has them.
+A segment has a preface with MAGIC and a Point, and then a whole file of `zkv.backup.format`. That file has each changed
+row once, and marks a deleted row by the version 0. The first segment of a log has no rows, because the full backup has
+them.
 """
 
-import zlib
 from collections.abc import Iterator
 from typing import BinaryIO, Final
 
-import msgspec
-
-from zkv.backup.format import ArchivedRow, ArchiveWriter, Content, Header, read_archive
+from zkv.backup.format import ArchivedRow, ArchiveWriter, Content, Header, read_archive, read_preface, write_preface
 from zkv.backup.points.timeline import PointName
 from zkv.core.client.transactions.open_snapshot import ShardPosition
 from zkv.core.message import Message
@@ -20,8 +17,6 @@ from zkv.ids import TableId
 
 MAGIC: Final = b"zkv point 2\n"
 _MAGIC_1: Final = b"zkv point 1\n"  # begins a point whose positions have no clocks
-_FIELD_BYTES: Final = 4
-_POINT_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
 class Point(Message, frozen=True, gc=False):
@@ -38,9 +33,6 @@ class Point(Message, frozen=True, gc=False):
     tables: tuple[tuple[TableId, tuple[ShardPosition, ...]], ...]
 
 
-_decoder = msgspec.msgpack.Decoder(Point)
-
-
 def deleted_row(key: bytes) -> ArchivedRow:
     """Return the row by which a segment records that this key was deleted. It has the version 0 and no value."""
     return ArchivedRow(key, b"", 0, 0)
@@ -48,8 +40,7 @@ def deleted_row(key: bytes) -> ArchivedRow:
 
 def begin_segment(file: BinaryIO, point: Point, header: Header) -> ArchiveWriter:
     """Write the beginning of a segment, and return the writer for its rows."""
-    data = msgspec.msgpack.encode(point)
-    file.write(MAGIC + len(data).to_bytes(_FIELD_BYTES, "big") + zlib.crc32(data).to_bytes(_FIELD_BYTES, "big") + data)
+    write_preface(file, MAGIC, point)
     return ArchiveWriter(file, header)
 
 
@@ -58,14 +49,9 @@ def read_segment(file: BinaryIO, name: PointName) -> tuple[Point, Header, Iterat
 
     Raises InvalidRequest if the file is damaged, or if it has another segment than its `name` says.
     """
-    magic, size, checksum = file.read(len(MAGIC)), file.read(_FIELD_BYTES), file.read(_FIELD_BYTES)
-    data = file.read(min(int.from_bytes(size, "big"), _POINT_BYTES_MAX)) if magic in (MAGIC, _MAGIC_1) else b""
-    if not data or zlib.crc32(data) != int.from_bytes(checksum, "big"):
+    point = read_preface(file, Point) if file.read(len(MAGIC)) in (MAGIC, _MAGIC_1) else None
+    if point is None:
         raise InvalidRequest("the segment is damaged, or of another format version")
-    try:
-        point = _decoder.decode(data)
-    except ValueError as error:
-        raise InvalidRequest(f"the segment is damaged: {error}") from error
     header, contents = read_archive(file)
     if point.name != name or len(point.tables) != len(header.tables):
         raise InvalidRequest(f"the file has another segment, {point.name.file}")

@@ -3,15 +3,15 @@
 import errno
 import sqlite3
 from collections.abc import Container, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from hashlib import blake2b
-from typing import BinaryIO, Final
+from typing import Final
 
-from zkv.backup.encryption import decrypting
-from zkv.backup.format import Content, Header, read_archive
+from zkv.backup.format import Content, Header
 from zkv.backup.interruptions import check_interruption
-from zkv.backup.locations import Location
-from zkv.backup.names import backup_of_log
+from zkv.backup.locations import CountedReads, Location
+from zkv.backup.names import backup_of_log, parts_prefix
+from zkv.backup.parts import read_backup
 from zkv.backup.points.merging import check_base, checked_segment, read_point
 from zkv.backup.points.timeline import NO_PARENT, PointName, Timeline, shown_time
 from zkv.errors import InvalidRequest
@@ -51,7 +51,7 @@ def verify_log(location: Location, base: str) -> Timeline:
         _, first = checked_segment(location.reading, name)
         if name.parent == NO_PARENT:
             with location.reading(base) as file:
-                check_base(read_archive(file)[0], first)
+                check_base(read_backup(file, base, location.reading)[0], first)
     return timeline
 
 
@@ -63,35 +63,25 @@ class PointArchive:
     """
 
     def __init__(self, location: Location, time_ms: int | None, ignored: Container[str] = ()) -> None:
-        self._sizes = sizes_in(location, "", ignored)
-        timeline = Timeline(self._sizes)
+        sizes = sizes_in(location, "", ignored)
+        timeline = Timeline(sizes)
         self.point: PointName = timeline.choose(time_ms)
         self._chain = timeline.chain(self.point)
         self.name = f"{location.address()} at {shown_time(self.point.time_ms)}"
         files = [self.point.file, *[one.file for one in self._chain], self.point.base]  # in the order of `read_point`
-        self.size = sum([self._sizes[name] for name in files])
+        self.size = sum([sizes[name] for name in files]) + sum(location.sizes(parts_prefix(self.point.base)).values())
         self._location = location
-        self._passed = 0
-        self._file: BinaryIO | None = None
+        self._reads = CountedReads(location)
 
     def read(self) -> tuple[Header, Iterator[Content]]:
         """Read the point from its beginning, and return its header and an iterator over its rows."""
-        self._passed, seen = 0, _ChangedKeys()
-        header, contents = read_point(self._reading, self._chain, seen)
+        self._reads, seen = CountedReads(self._location), _ChangedKeys()
+        header, contents = read_point(self._reads.reading, self._chain, seen)
         return header, seen.closed_after(contents)
 
     def tell(self) -> int:
         """Return how many bytes of the point's files the current read has passed."""
-        return self._passed + (self._file.tell() if self._file is not None else 0)
-
-    @contextmanager
-    def _reading(self, name: str) -> Iterator[BinaryIO]:
-        with self._location.store.open(name) as file:
-            self._file = file
-            try:
-                yield decrypting(file, self._location.keys)
-            finally:
-                self._file, self._passed = None, self._passed + self._sizes[name]
+        return self._reads.tell()
 
 
 class _ChangedKeys:

@@ -2,7 +2,8 @@
 
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import Annotated, BinaryIO
 
 import typer
@@ -16,9 +17,10 @@ from zkv.backup.names import backup_name
 from zkv.backup.origins import Origins
 from zkv.backup.owners import duties
 from zkv.backup.owners.marks import Label, cluster_name
+from zkv.backup.part_saving import Savers, save_backup
 from zkv.backup.quotas import archived_quotas, no_coordinator
 from zkv.backup.retention import Policy, prune, record_policy
-from zkv.backup.saving import contents, write_archive
+from zkv.backup.saving import UnreadRows, all_unread, write_archive
 from zkv.backup.selection import tenant_in
 from zkv.backup.tables import archived_table
 from zkv.backup.tenant_saving import header_for, save_tenant
@@ -32,6 +34,7 @@ from zkv.cli.render import data_output, note, print_json
 from zkv.client.runners import run
 from zkv.client.transactions.snapshots import Snapshot, with_spares
 from zkv.core.apps.tenants.tenant import Tenant
+from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.protocol.backups import JOB_FAILED
 from zkv.core.shardmap.messages import finished_in
 from zkv.errors import InvalidRequest
@@ -54,6 +57,7 @@ def backup(
     keep: b.KeepOption = None,
     keep_for: b.KeepForOption = None,
     adopt: b.AdoptOption = False,
+    processes: b.ProcessesOption = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = b.TIMEOUT_S,
     as_json: o.JsonOption = False,
@@ -62,13 +66,17 @@ def backup(
 
     An existing file is replaced only after a complete backup. In a directory or under a prefix, the backup is named
     after the time, and --keep and --keep-for then delete older ones of the same tables and the same cluster.
-    A backup that a job with other options has saved stays as long as that job keeps it.
+    A backup that a job with other options has saved stays as long as that job keeps it. A large backup in such a
+    place consists of parts, which several processes write.
 
     Example: zkv backup monday.zkv
     Example: zkv backup backups/ --keep 7
     Example: zkv backup acme.zkv --tenant billing/acme
     """
     policy, chosen = b.policy_of(keep, keep_for), sorted(set(table or ()))
+    if (processes or 1) > 1 and (path == "-" or not is_location(path)):
+        advice = "give a directory or s3://BUCKET/PREFIX/, or leave out --processes"
+        raise InvalidRequest("one process writes a single file or a pipe", advice=advice)
     if tenant:
         if len(set(tenant)) > 1:  # `zkv restore` takes several, so the last one must not override the others
             raise InvalidRequest("a backup with --tenant holds one tenant", advice="run the command for each")
@@ -99,7 +107,8 @@ def backup(
                 snapshot = stack.enter_context(with_spares(client.snapshot(*chosen)))
             _note_missing_spares(snapshot)
             header = _header_of(client, snapshot, created_s, access, chosen, needs_coordinator=users is not False)
-            rows = save(_stdout(keys) if location is None else location.writing(name), client, snapshot, header)
+            savers = Savers(client, timeout, partial(zkv.connect, address, timeout_s=timeout), processes)
+            rows = _save(savers, location, name, keys, header, snapshot.contents, may_have_parts=label is not None)
         if location is not None and label is not None:
             if adopt:
                 duties.adopt(location, label.cluster, created_s)
@@ -184,10 +193,23 @@ def _header_of(
     return extended_header(header, quotas, settings or {})
 
 
-def save(target: AbstractContextManager[BinaryIO], client: zkv.Client, snapshot: Snapshot, header: Header) -> int:
-    """Write the snapshot as a backup into `target`, with a progress bar. Returns the number of rows."""
-    with target as file, progress("rows saved", None, None) as report:
-        return write_archive(file, header, contents(client, snapshot, header.tables), report)
+def _save(
+    savers: Savers,
+    location: Location | None,
+    name: str,
+    keys: Keys,
+    header: Header,
+    snapshot: OpenSnapshot,
+    *,
+    may_have_parts: bool,
+) -> int:
+    """Write the snapshot as a backup, with a progress bar. Returns the number of rows."""
+    with progress("rows saved", None, None) as report:
+        if location is not None and may_have_parts:
+            return save_backup(savers, location, name, header, snapshot, report)
+        rows = UnreadRows(savers.client, savers.timeout_s, all_unread(snapshot))
+        with _stdout(keys) if location is None else location.writing(name) as file:
+            return write_archive(file, header, rows.pieces(), report)
 
 
 @contextmanager

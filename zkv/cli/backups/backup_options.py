@@ -40,6 +40,17 @@ KeepForOption = Annotated[
 AdoptOption = Annotated[
     bool, typer.Option("--adopt", help="Make this cluster the owner of another cluster's location. Give it only once.")
 ]
+ProcessesOption = Annotated[
+    int | None,
+    typer.Option(
+        "--processes",
+        metavar="N",
+        min=1,
+        max=256,
+        help="Processes that share the parts of a large backup.",
+        show_default="one for each core, at most 4",
+    ),
+]
 
 
 def policy_of(keep: int | None, keep_for: float | None) -> Policy | None:

@@ -7,10 +7,12 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime, time, timedelta
+from functools import partial
 from typing import Annotated, Any, Final
 
 import typer
 
+import zkv
 from zkv import limits
 from zkv.backup.encryption import Keys, load_keys
 from zkv.backup.interruptions import interrupted_when
@@ -46,6 +48,7 @@ def follow(
     keep: b.KeepOption = None,
     keep_for: b.KeepForOption = None,
     adopt: b.AdoptOption = False,
+    processes: b.ProcessesOption = None,
     users: b.UsersOption = None,
     encryption_key: b.KeyOption = None,
     address: o.AddressOption = o.ADDRESS,
@@ -65,7 +68,7 @@ def follow(
         raise InvalidRequest(f"--keep-changes must be from 1s to {most}d, and at least twice --every")
     settings = Settings(
         every, full_every, keep_changes, b.policy_of(keep, keep_for), users is not False, timeout, adopt, scrub
-    )
+    )._replace(connect=partial(zkv.connect, address, timeout_s=timeout), processes=processes)
     with reporting_failure(address, FAILED):
         _follow(_location(path, load_keys(encryption_key)), settings, address, as_json=as_json)
 

@@ -7,11 +7,11 @@ from typing import Annotated, Any
 
 import typer
 
-from zkv.backup.archives import Archive, stored_archive, unless_deleted
+from zkv.backup.archives import Archive, PartedArchive, stored_archive, unless_deleted
 from zkv.backup.encryption import is_encrypted, load_keys, new_key
 from zkv.backup.format import TenantHeader
 from zkv.backup.locations import Location, locate
-from zkv.backup.names import Backup, backups_in, log_prefix
+from zkv.backup.names import Backup, backups_in, log_prefix, parts_prefix
 from zkv.backup.owners.inventory import Inventory
 from zkv.backup.points.stored import timeline_of
 from zkv.backup.restorable import Verified, lost_backups, verify_archive
@@ -75,14 +75,18 @@ def list_backups(path: LocationArgument, encryption_key: b.KeyOption = None, as_
 def _described(location: Location, backup: Backup) -> dict[str, Any]:
     with location.store.open(backup.name) as file:
         encrypted = is_encrypted(file)
-    tables, problem = [], ""
+    tables, problem, parts = [], "", 0
     try:
         with stored_archive(Location(location.store, location.keys if encrypted else ()), backup.name) as archive:
             tables = [table.name for table in archive.read()[0].tables]
+            if isinstance(archive, PartedArchive):
+                parts = len(archive.head.parts)
+                archive.head.check_sizes(location.sizes(parts_prefix(backup.name)))
     except InvalidRequest as error:
         problem = error.what
     found = {"name": backup.name, "created": _time(backup.created_s), "bytes": backup.size, "log_bytes": backup.log}
     found |= described_log(location, backup.name) if backup.log else {}
+    found |= {"parts": parts} if parts else {}
     return found | {"encrypted": encrypted, "full": not backup.series, "tables": tables, "problem": problem}
 
 

@@ -61,17 +61,9 @@ class Snapshot(ViewReading[Prefetch[EntryPage]]):
 
 
 def with_spares(view: Snapshot) -> Snapshot:
-    """Make a snapshot that is not open yet pin followers too, so that `pages_with_headers` outlasts a restart."""
+    """Make a snapshot that is not open yet pin followers too, so that a backup outlasts a restart."""
     view._request.wants_spares = True
     return view
-
-
-def pages_with_headers(view: Snapshot, table: str) -> Iterator[tuple[SnapshotEntry, ...]]:
-    """Iterate as `Snapshot.pages` does, but return a LargeValue header in place of each large value.
-
-    The pieces of such a value can be read as long as the snapshot is open.
-    """
-    return view._pages(view._begin(table, in_order=False, headers=True))
 
 
 @twin_of(Snapshot)

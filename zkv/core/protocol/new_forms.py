@@ -42,6 +42,9 @@ DATA_DIRECTORIES: Final = NewForm(11, "data format 11")
 # A backup has raw rows, so it can have each other new form. The last release refuses this version. See `backup.format`.
 BACKUPS: Final = NewForm(11, "backups of version 4")
 
+# The last release refuses the file that lists the parts, and does not count it as a backup. See `backup.parts`.
+BACKUP_PARTS: Final = NewForm(11, "backups in parts")
+
 # The last release cannot decode such a row, job or result. See `client.codecs.noted_values`.
 NOTED_VALUES: Final = NewForm(11, "values with notes")
 
@@ -51,4 +54,4 @@ SEARCH_WORDS: Final = NewForm(11, "text indexes with the words of `search`")
 # The last release cannot decode a map or a log with a role. See `shard.roles`.
 ROLES: Final = NewForm(11, "the role of a standby")
 
-NEW_FORMS: Final = (ROLES, DATA_DIRECTORIES, BACKUPS, NOTED_VALUES, SEARCH_WORDS)
+NEW_FORMS: Final = (ROLES, DATA_DIRECTORIES, BACKUPS, BACKUP_PARTS, NOTED_VALUES, SEARCH_WORDS)

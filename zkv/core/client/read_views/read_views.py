@@ -6,15 +6,16 @@ from typing import Final
 from weakref import ref
 
 from zkv.core.client.attempts import NEVER
-from zkv.core.client.read_views.spares import SharedShard, Spares
+from zkv.core.client.read_views.spares import SharedShard, Spares, joined_spares
 from zkv.core.client.request import Request
 from zkv.core.client.state import ClientState
-from zkv.core.client.transactions.open_snapshot import OpenSnapshot, ShardPin, ShardPosition
+from zkv.core.client.transactions.open_snapshot import OpenSnapshot, PinCopies, ShardPin, ShardPosition
 from zkv.core.client.transactions.shard_calls import CallResult, DigestCall, ShardCall, ShardCalls
 from zkv.core.client.transactions.snapshot_requests import (
     CloseRequest,
     DirectRequest,
     EntryPage,
+    JoinRequest,
     PageRequest,
     PointRequest,
     SnapshotRequest,
@@ -178,7 +179,7 @@ class ReadViews:
         self._now_ms = 0
 
     def submit(self, request: Request[object], now_ms: int) -> None:
-        """Start a request that takes a snapshot, reads a page of one, or closes one. A close ends at once."""
+        """Start a request that takes or joins a snapshot, reads a page of one, or closes one."""
         self._now_ms = now_ms
         if isinstance(request, SnapshotRequest):
             self._openings.append(_Opening(request, now_ms))
@@ -188,6 +189,10 @@ class ReadViews:
             self._read_directly(request, now_ms)
         elif isinstance(request, DigestCall):
             self._send_for_digest(request)
+        elif isinstance(request, JoinRequest):
+            spares = joined_spares(request.snapshot, self._calls, self._time_ms)
+            self._kept[request.snapshot.number] = _Kept(request.snapshot, {}, NEVER, spares)
+            self._results.complete(request.token, None)
         else:
             assert isinstance(request, CloseRequest)
             kept = self._kept.pop(request.snapshot, None)
@@ -546,8 +551,9 @@ def _opened(attempt: _Attempt) -> OpenSnapshot:
     newest = max((paused.counter for paused in attempt.paused.values()), default=0) + 1
     shared = attempt.spares.shards if attempt.spares is not None else {}
     with_spares = frozenset([shard for shard, one in shared.items() if one.has_spare])
+    copies = {shard: PinCopies(tuple(one.nodes), one.state) for shard, one in shared.items()}
     return OpenSnapshot(
-        attempt.number, tables, newest, {table: tuple(own) for table, own in positions.items()}, with_spares
+        attempt.number, tables, newest, {table: tuple(own) for table, own in positions.items()}, with_spares, copies
     )
 
 

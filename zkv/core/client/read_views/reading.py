@@ -20,27 +20,33 @@ from zkv.errors import InvalidRequest, ZkvError
 
 
 class ViewPages[Pending]:
-    """Requests the pages of several readers of a snapshot, each ahead of its use, and returns them in order."""
+    """Requests the pages of several readers of a snapshot, each ahead of its use, and returns them in order.
+
+    Without `asks`, a method sends no request. `waiting` has the unfinished readers that have none in flight.
+    """
 
     def __init__(
         self, readers: list[TableReader], fetch: Fetch[EntryPage, Pending], timeout_s: Duration | None
     ) -> None:
-        self._waiting = deque(readers)
+        self.waiting = deque(readers)
         self._asked: deque[tuple[TableReader, Pending]] = deque()
         self._fetch = fetch
         self._timeout_s = timeout_s
 
-    def next_page(self) -> Pending | None:
+    def next_page(self, *, asks: bool = True) -> Pending | None:
         """Return the future of the next page, or None after the last. Up to four readers are asked in advance."""
-        while self._waiting and len(self._asked) < PAGES_AT_A_TIME:
-            self._ask(self._waiting.popleft())
+        while asks and self.waiting and len(self._asked) < PAGES_AT_A_TIME:
+            self._ask(self.waiting.popleft())
         return self._asked[0][1] if self._asked else None
 
-    def take(self, page: EntryPage) -> tuple[SnapshotEntry, ...]:
+    def take(self, page: EntryPage, *, asks: bool = True) -> tuple[SnapshotEntry, ...]:
         """Accept the page that `next_page` has promised, request its reader's next one, and return its rows."""
         reader, _ = self._asked.popleft()
         reader.add_page(page)
-        self._ask(reader)
+        if asks:
+            self._ask(reader)
+        elif reader.next_request() is not None:
+            self.waiting.appendleft(reader)
         return page.entries
 
     def _ask(self, reader: TableReader) -> None:
@@ -75,14 +81,14 @@ class ViewReading[Pending]:
             computation.read_from(self._opened_in)
         return pages.next_page()
 
-    def _begin(self, table: str, *, in_order: bool, headers: bool = False) -> ViewPages[Pending]:
-        view, readers = self.contents, [TableReader(self.contents, table, headers=headers)]
+    def _begin(self, table: str, *, in_order: bool) -> ViewPages[Pending]:
+        view, readers = self.contents, [TableReader(self.contents, table)]
         if table in self._read:
             what = f"table {table!r} of the snapshot was read before"
             raise InvalidRequest(what, advice="keep the rows, or take another snapshot")
         self._read.add(table)
         if not in_order:
-            readers = [TableReader(view, table, shard, headers=headers) for shard in range(len(view.tables[table][1]))]
+            readers = [TableReader(view, table, shard) for shard in range(len(view.tables[table][1]))]
         return ViewPages(readers, self._fetch, self._timeout_s)
 
     def _close(self) -> Steps[None]:

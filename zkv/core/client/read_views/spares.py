@@ -9,6 +9,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from zkv.core.client.attempts import NEVER
+from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.shard_calls import CallResult, MakeGroup, ShardCall, ShardCalls
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.read_views.messages import DirectRead, SnapshotRows
@@ -188,3 +190,14 @@ class Spares:
             return kind(number, info.shard, info.range_version, budget_ms, self._snapshot, node, *fields)
 
         return make
+
+
+def joined_spares(snapshot: OpenSnapshot, calls: ShardCalls, now_ms: Callable[[], int]) -> Spares | None:
+    """Return the pins of another client's backup, for reads of pages. None: that client has asked for no spares."""
+    infos = [pin.info for _, pins in snapshot.tables.values() for pin in pins if pin.info.shard in snapshot.copies]
+    shards = [SharedShard(info, list(snapshot.copies[info.shard].nodes), ()) for info in infos]
+    for one in shards:
+        one.state = snapshot.copies[one.info.shard].state
+    spares = Spares(snapshot.number, shards, calls, now_ms)
+    spares.keep_ms = NEVER  # the other client reminds the nodes
+    return spares if shards else None

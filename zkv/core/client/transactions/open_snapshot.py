@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.read_views.spares import PinnedState
 from zkv.core.shardmap.messages import TableInfo
 from zkv.ids import NodeId, ShardId, TableId
 
@@ -14,6 +15,13 @@ class ShardPin(NamedTuple):
 
     info: ShardDescriptor
     node: NodeId
+
+
+class PinCopies(NamedTuple):
+    """The nodes that may have pinned one shard, first its leader, and the state that the leader has reported."""
+
+    nodes: tuple[NodeId, ...]
+    state: PinnedState | None
 
 
 class ShardPosition(NamedTuple):
@@ -39,7 +47,7 @@ class OpenSnapshot:
 
     `tables` has each table with its shards in order. No row has a higher version than `newest`. After a PointRequest,
     `positions` has the position of each of these shards, by table. `with_spares` has the shards for which a follower
-    has confirmed a pin too.
+    has confirmed a pin too. `copies` lets another client read from the followers; see JoinRequest.
     """
 
     number: int
@@ -47,3 +55,4 @@ class OpenSnapshot:
     newest: int
     positions: Mapping[TableId, tuple[ShardPosition, ...]] = field(default_factory=dict)
     with_spares: frozenset[ShardId] = frozenset()
+    copies: Mapping[ShardId, PinCopies] = field(default_factory=dict)

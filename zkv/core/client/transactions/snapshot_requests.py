@@ -146,6 +146,16 @@ class DirectRequest(Request[PinnedPage]):
         return TallyPinned(*common, *self.wanted) if self.wanted.most else ScanPinned(*common, *self.wanted[:4])
 
 
+class JoinRequest(Request[None]):
+    """Prepare to read pages of a snapshot that another client has taken. That client renews and closes it."""
+
+    __slots__ = ("snapshot",)
+
+    def __init__(self, snapshot: OpenSnapshot) -> None:
+        super().__init__()
+        self.snapshot = snapshot
+
+
 class CloseRequest(Request[None]):
     """Drop the rows of a snapshot on all nodes."""
 

@@ -140,9 +140,13 @@ def _struct(shape: Shape, values: Values, outer: tuple[Shape, ...]) -> ColumnTyp
 
 
 def _list(items: ColumnType) -> ColumnType:
+    has_floats = items.convert is _double
+
     def convert(stored: Any, digits: Digits) -> Any:
         if type(stored) is not list:
             raise _other_type(stored)
+        if has_floats and {float}.issuperset(map(type, stored)) and isfinite(sum(stored)):
+            return stored  # a vector needs no call for each of its numbers
         return [None if one is None else items.convert(one, digits) for one in stored]
 
     return ColumnType(f"{items.template}[]", convert, items.numbers, items.times)

@@ -100,10 +100,10 @@ class StoredTable:
         self._deleted.add(added)
         self._adapt()
         structure = json.dumps([self._types]).replace("'", "''")
+        # The subquery keeps DuckDB from folding the rows into a constant, which takes three times as long.
+        parsed = f"unnest(from_json_strict(text, '{structure}'), max_depth := 2) FROM (SELECT $1::VARCHAR AS text)"
         for text in _encoded(added):
-            self._execute(
-                f"INSERT INTO {self._name} SELECT unnest(from_json_strict($1, '{structure}'), max_depth := 2)", text
-            )
+            self._execute(f"INSERT INTO {self._name} SELECT {parsed}", text)
             self.written += len(text) + _STATEMENT_BYTES
         self.rows += len(added)
         self._plain += len(added)

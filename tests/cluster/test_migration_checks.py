@@ -113,12 +113,13 @@ def test_refused_declarations_are_all_listed(app: zkv.App, *, per_tenant: bool) 
     declare("literals", User, Admin)
     declare("pets", Account, Login)
     declare("renamed", Address, Renamed)
-    declare("visits", Admin, tag="role", indexes=[TTL])
-    declare("typo", User, indexes=[zkv.Index("id", name="some", partialFilterExpression={"name": 123})])
+    with pytest.raises(zkv.CodecError, match="other kinds"):
+        declare("visits", Admin, tag="role", indexes=[TTL])
+    with pytest.raises(zkv.CodecError, match="not a valid str"):
+        declare("typo", User, indexes=[zkv.Index("id", name="some", partialFilterExpression={"name": 123})])
     declare("sound", User)
     details = {one.subject: one.detail for one in app.migrate(check=True).problems}
     expected = {"literals": "two kinds", "pets": "has all fields", "renamed": "different names"}
-    expected |= {"visits": "other kinds", "typo": "not a valid str"}
     assert details.keys() == expected.keys()
     assert {name: details[name] for name, text in expected.items() if text not in details[name]} == {}
 

@@ -99,9 +99,8 @@ def test_clock_of_the_cluster_sets_and_expires_no_naive_time() -> None:
     shop = database(Shop())
     with naive():
         shop.collection("a", Login, times="naive").update_one({}, {"$currentDate": {"at": True}})
-    logins = shop.collection("b", Login, times="naive", indexes=[zkv.Index("at", expireAfterSeconds=3600)])
     with naive():
-        logins.insert_one(Login(LOCAL))
+        shop.collection("b", Login, times="naive", indexes=[zkv.Index("at", expireAfterSeconds=3600)])
     visits = shop.collection("c", Visit, times="naive", indexes=[zkv.Index("booked", expireAfterSeconds=3600)])
     visits.ensure_indexes()
     assert "booked_1" in visits.raw.index_information()

@@ -40,6 +40,15 @@ class CollectionModels:
             if key[0] in ended or (key[0] is model and old.mapping.tag != tag):
                 self._declared.pop(key, None)
         self._declared[model, options] = new
+        self._list_models()
+
+    def remove(self, refused: Any) -> None:
+        """Forget a declaration."""
+        for key in [key for key, one in list(self._declared.items()) if one is refused]:
+            self._declared.pop(key, None)
+        self._list_models()
+
+    def _list_models(self) -> None:
         self.models = tuple({one.mapping.model: one for one in self.declarations()}.values())
 
     def declarations(self) -> list[Any]:

@@ -1,7 +1,7 @@
 """The models and migrations of an app. The blocking and the asyncio form of the app share them."""
 
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from copy import copy
 from dataclasses import dataclass, field
 from functools import partial
@@ -81,17 +81,30 @@ class Declarations:
     def add_collection(
         self, handle: "CollectionAttributes[Any] | TypedAttributes[Any, Any]", *, per_tenant: bool = False
     ) -> None:
-        """Register a new handle, and let it take migrations."""
+        """Register a new handle, and let it take migrations. Raises InvalidRequest if its indexes fit no others."""
+        indexes, model = getattr(handle, "_indexes", None), getattr(handle, "_declared", None)
+        declared = indexes if model is None else model.indexes
+        if declared is not None and not declared.is_empty:
+            self._require_possible(handle.name, declared, model)
         self.per_tenant[handle.name] = per_tenant
-        if (indexes := getattr(handle, "_indexes", None)) is not None:
+        if indexes is not None:
             self._indexes_of_dicts[handle.name, repr(indexes.specs)] = indexes
-        model = getattr(handle, "_declared", None)
         if model is not None:
             self._models[model.beside] = handle.name
         add = partial(self._add_migration, handle.name, model, handle._scope.types)
-        declared = indexes if model is None else model.indexes
         ttls = None if declared is None else declared.ttls_of(handle.name)
         handle._scope = handle._scope._replace(add_migration=add, ttls=ttls)
+
+    def _require_possible(self, name: str, new: "DeclaredIndexes", model: "Declaration[Any] | None") -> None:
+        """Refuse a handle whose indexes no migration could build beside those of the collection's other handles."""
+        others = [one for (of, _), one in list(self._indexes_of_dicts.items()) if of == name]
+        others += [one.indexes for models, of in list(self._models.items()) if of == name for one in _current(models)]
+        try:
+            new.require_possible_beside(others)
+        except InvalidRequest:
+            if model is not None:
+                model.beside.remove(model)
+            raise
 
     def add_groupings(self, of_function: Groupings) -> None:
         """Register the option `group` of a cached function."""
@@ -118,12 +131,9 @@ class Declarations:
         """Return the collections that have a model, indexes or a migration, by their names."""
         found: dict[str, DeclaredCollection] = defaultdict(DeclaredCollection)
         for models, name in list(self._models.items()):  # a copy, because other threads can open collections
-            declared = models.declarations()
-            for at, model in enumerate(declared):
-                later = [one.indexes for one in declared[at + 1 :] if one.mapping.model is model.mapping.model]
-                if not any(_changes(model.indexes, one) for one in later):
-                    found[name].models.append(model)
-                    found[name].indexes.append(model.indexes)
+            for model in _current(models):
+                found[name].models.append(model)
+                found[name].indexes.append(model.indexes)
         for (name, _), indexes in list(self._indexes_of_dicts.items()):
             found[name].indexes.append(indexes)
         for one in self._migrations:
@@ -153,6 +163,15 @@ class Declarations:
         self._migrations.insert(min(replaced, default=len(self._migrations)), new)
 
 
+def _current(models: "CollectionModels") -> "Iterator[Declaration[Any]]":
+    """Yield the declarations that no later one has changed."""
+    declared = models.declarations()
+    for at, model in enumerate(declared):
+        later = [one.indexes for one in declared[at + 1 :] if one.mapping.model is model.mapping.model]
+        if not any(_changes(model.indexes, one) for one in later):
+            yield model
+
+
 def _changes(old: "DeclaredIndexes", new: "DeclaredIndexes") -> bool:
     """Whether a later declaration of a model gives one of its indexes other options, as a notebook's cell can."""
-    return any(one["name"] == other["name"] and one != other for one in old.specs for other in new.specs)
+    return any(one["name"] == other["name"] and one != other for one in old.known_specs for other in new.known_specs)

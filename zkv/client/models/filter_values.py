@@ -143,6 +143,11 @@ def _from_text(text: str, kind: Any, place: str, is_bound: bool) -> Any:
     return value
 
 
+def may_be_text(kind: type) -> bool:
+    """Whether a value of this class can be stored as a text."""
+    return _takes(kind, Regex(""))
+
+
 def can_be_array(shape: Shape) -> bool:
     """Whether a field can be stored as an array, as far as its annotation tells."""
     kinds = [kind for kind, _ in shape.options if kind is not Literal]

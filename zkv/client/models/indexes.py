@@ -8,6 +8,7 @@ from typing import Annotated, Any, Final, Literal, TypeAlias, Union, get_args, g
 
 import msgspec
 
+from zkv.client.models.index_checks import require_possible, require_text
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.queries import Translation
 from zkv.client.models.readings import readings_of
@@ -18,7 +19,8 @@ from zkv.documents.store.index_builds.awaited_ttls import DeclaredTtls
 from zkv.documents.store.indexes.declared import NO_LANGUAGE, NULLS_DISTINCT, READINGS, counts_nulls
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import NOT_NULL, Collection
-from zkv.errors import InvalidRequest
+from zkv.documents.text.fields import ALL_FIELDS
+from zkv.errors import CodecError, InvalidRequest
 
 
 class Index:
@@ -59,15 +61,23 @@ class DeclaredIndexes:
     last one in which no index blocked. They begin as False, because None stands for a collection that is not cached.
     """
 
-    def __init__(self, mapping: ModelMapping[Any] | None, indexes: Indexes, types: PythonTypes = DEFAULT_TYPES) -> None:
+    def __init__(
+        self, collection: str, mapping: ModelMapping[Any] | None, indexes: Indexes, types: PythonTypes = DEFAULT_TYPES
+    ) -> None:
         if not isinstance(indexes, list | tuple) or not all(isinstance(one, Index | str) for one in indexes):
             raise InvalidRequest('indexes must be a list such as ["name", zkv.Index("email", unique=True)]')
-        self._mapping = mapping
+        self._collection, self._mapping = collection, mapping
         self._types = types
         self._original: DeclaredIndexes | None = None
         self._indexes = [Index(one) if isinstance(one, str) else one for one in indexes]
         self.is_empty = not indexes
         self._begin()
+        _ = self.known_specs  # it raises for indexes that cannot work
+
+    def require_possible_beside(self, others: Sequence["DeclaredIndexes"]) -> None:
+        """Raise InvalidRequest unless the collection can have these indexes and those of its other handles."""
+        if specs := [one.known_specs for one in others if one is not self]:
+            require_possible(self._collection, [*specs, self.known_specs])
 
     def for_tenant(self) -> "DeclaredIndexes":
         """Return the same indexes for another collection."""
@@ -89,13 +99,26 @@ class DeclaredIndexes:
 
     @cached_property
     def specs(self) -> list[Document]:
-        """The indexes as the store takes them. Raises CodecError."""
+        """The indexes as the store takes them. Raises InvalidRequest, or CodecError if one does not fit the model."""
         if self._original is not None:
             return self._original.specs
         if self._mapping is None:
-            return [decode(encode(self._types.given(index_spec(one.keys, one.options)))) for one in self._indexes]
-        with self._mapping.refusing("a declared index is invalid"):
-            return [self._spec(self._mapping, one) for one in self._indexes]
+            specs = [decode(encode(self._types.given(index_spec(one.keys, one.options)))) for one in self._indexes]
+        else:
+            with self._mapping.refusing("a declared index is invalid"):
+                specs = [self._spec(self._mapping, one) for one in self._indexes]
+        require_possible(self._collection, [specs])
+        return specs
+
+    @property
+    def known_specs(self) -> list[Document]:
+        """The `specs`, or none while an annotation names a class that is not defined yet. A call then checks them."""
+        try:
+            return [] if self.is_empty else self.specs
+        except CodecError as error:
+            if isinstance(error.__cause__, NameError):
+                return []
+            raise
 
     @cached_property
     def counting_nulls(self) -> frozenset[str]:
@@ -122,11 +145,21 @@ class DeclaredIndexes:
         if options.get("unique") and NULLS_DISTINCT not in options and (len(key) == 1 or options.get("sparse")):
             paths = [translation.path(path)[0] for path in sort_fields(index.keys) if _is_optional(translation, path)]
             _leave_out_none(options, [path for path in paths if path != "_id" and key[path] in (1, -1)])
-        if "text" in key.values():  # else a field named `language` would choose the language of its document
-            options.setdefault("language_override", NO_LANGUAGE)
+        if "text" in key.values():
+            _require_texts(mapping, index)
+            options.setdefault("language_override", NO_LANGUAGE)  # else a field named `language` would choose it
         if options.get("unique") and set(key) != {"_id"}:
             options[READINGS] = readings_of(mapping, key, options.get("partialFilterExpression"))
         return decode(encode(index_spec(key, options)))
+
+
+def _require_texts(mapping: ModelMapping[Any], index: Index) -> None:
+    """Refuse a text index that names a field without texts. One with a wildcard covers the texts below any field."""
+    weights = index.options.get("weights", {})
+    paths = [path for path, kind in sort_fields(index.keys).items() if kind == "text"]
+    paths += weights if isinstance(weights, Mapping) else [str(weights)]
+    for path in paths if ALL_FIELDS not in paths else ():
+        require_text(mapping.shape, mapping.id.name if path == "_id" and mapping.id else path)
 
 
 def _require_own_kind(mapping: ModelMapping[Any], condition: Any) -> None:

@@ -80,7 +80,7 @@ class Declaration[M]:
         self.form = ModelForm(self.mapping, self._foreign_names)
         self.duplicates = TextDuplicates(self.form)
         self.in_database = lru_cache(TENANTS_KEPT)(self._copy_for)  # returns it for the database of a tenant
-        self.indexes = DeclaredIndexes(self.mapping, indexes)
+        self.indexes = DeclaredIndexes(str(namespace), self.mapping, indexes)
         self.complete: list[object] = []  # recent sets of indexes that lack no usual guard index; tenants share it
         self.raw_types = PythonTypes(CodecOptions(uuid_representation=STANDARD, tz_aware=times != "naive"))
         self.beside = CollectionModels() if scope.models is None else scope.models.of(namespace, per_tenant=per_tenant)

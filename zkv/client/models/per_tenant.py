@@ -125,5 +125,5 @@ def open_per_tenant(
         declared = Declaration(scope, namespace, model, indexes, times, tag, per_tenant=True)
         return (PerTenantTypedCollection if is_blocking else AsyncPerTenantTypedCollection)(scope, declared)
     require_no_options((), times, tag)
-    of_dicts = DeclaredIndexes(None, indexes, scope.types) if indexes else None
+    of_dicts = DeclaredIndexes(str(namespace), None, indexes, scope.types) if indexes else None
     return (PerTenantCollection if is_blocking else AsyncPerTenantCollection)(scope, namespace, of_dicts)

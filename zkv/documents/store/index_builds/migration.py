@@ -194,7 +194,7 @@ class IndexMigration:
         return collection, self._wanted_in(collection)
 
     def _wanted_in(self, collection: Collection) -> list[Index]:
-        return _wanted(collection, self._specs)
+        return wanted_indexes(collection, self._specs)
 
     def _switch(self, collection: Collection, wanted: Sequence[Index]) -> Steps[bool]:
         """Put the built indexes in their places by one commit. Returns False if the collection has changed."""
@@ -215,7 +215,7 @@ class IndexMigration:
         return (yield from remove(self._state, renamed, dropped, records))
 
 
-def _wanted(collection: Collection, specs: Specs) -> list[Index]:
+def wanted_indexes(collection: Collection, specs: Specs) -> list[Index]:
     """Return one index for all declarations that compete. Raises DocumentError if none of them serves the others."""
     declared = [index for spec in specs for index in definitions(collection, [spec])]
     counting = [index for spec in specs if counts_nulls(spec) for index in definitions(collection, [spec])]

@@ -1,6 +1,6 @@
 """The facts about characters that the words of `search` depend on, so that they depend on no version of Python.
 
-`tools/search_table.py` generates them from Unicode 15.0; `collation/UNICODE_LICENSE.txt` has their licence. Stored
+`tools/search_table.py` generates them from Unicode 17.0; `collation/UNICODE_LICENSE.txt` has their licence. Stored
 entries depend on each fact, so another table needs another form of the index. The first use loads the table.
 """
 
@@ -18,7 +18,7 @@ SEPARATOR: Final = " "
 JOINER: Final = "-"  # a hyphen or an apostrophe
 BREAK: Final = "z"  # invisible; it is a joiner, except in a script without spaces
 MARK: Final = "m"  # belongs to the character before it, or is ignored
-DIGIT: Final = "0"  # also a letter of no particular script, and a character that is not assigned yet
+DIGIT: Final = "0"  # also a letter of no particular script, and most characters that are not assigned yet
 UNSPACED: Final = "u"  # a letter of a script without spaces
 SIGN: Final = "s"  # an emoji, or a symbol that stands for letters, such as the trade mark sign
 FIRST_SCRIPT: Final = "\u0100"

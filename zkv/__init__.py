@@ -110,6 +110,7 @@ if TYPE_CHECKING:
     from zkv.documents.bulk_writes import BulkWriteError, BulkWriteResult
     from zkv.documents.errors import DocumentError, InvalidPageToken, InvalidWatchToken, UnsupportedArgument
     from zkv.documents.methods import DeleteResult, InsertManyResult, InsertOneResult, UpdateResult
+    from zkv.documents.search.excerpts import ExcerptPiece
     from zkv.documents.store.change_streams.collection_watch import DocumentChange
     from zkv.documents.store.reading.paging import Page
     from zkv.testing.local_node import LocalClient, start_local
@@ -174,6 +175,7 @@ __all__ = [
     "DocumentCursor",
     "DocumentError",
     "Entry",
+    "ExcerptPiece",
     "Forked",
     "FoundDocuments",
     "FoundModels",
@@ -323,6 +325,7 @@ _NAMES: Final = {
     "zkv.documents.bulk_writes": ("BulkWriteError", "BulkWriteResult"),
     "zkv.documents.errors": ("DocumentError", "InvalidPageToken", "InvalidWatchToken", "UnsupportedArgument"),
     "zkv.documents.methods": ("DeleteResult", "InsertManyResult", "InsertOneResult", "UpdateResult"),
+    "zkv.documents.search.excerpts": ("ExcerptPiece",),
     "zkv.documents.store.change_streams.collection_watch": ("DocumentChange",),
     "zkv.documents.store.reading.paging": ("Page",),
     "zkv.testing.local_node": ("LocalClient", "start_local"),

@@ -2,13 +2,16 @@
 
 import random
 from dataclasses import dataclass
+from itertools import product
 from math import fsum
 from typing import Any
+from unicodedata import normalize
 
 import pytest
 
 import zkv
 from tests.client.models.memory_database import database
+from tests.documents.search.scripts import FORMS, drawn_text
 from tests.documents.store.shop import Shop
 from zkv.documents.text.languages import stemmer, stop_words
 
@@ -34,20 +37,23 @@ def stem(word: str) -> str:
     return stemmer("english")(word)
 
 
-def is_indexed(word: str) -> bool:
-    return word not in stop_words("english")
+def is_stop_word(word: str) -> bool:
+    return word in stop_words("english")
 
 
-def score_of_stem(note: Note, wanted: str) -> float:
-    """MongoDB's score of one term."""
+def term(word: str) -> str:
+    return f"{word}!" if is_stop_word(word) else stem(word)
+
+
+def score_of_term(note: Note, wanted: str) -> float:
+    """MongoDB's score of one term, or a small part of it for a stop word."""
     score = 0.0
     for field, weight in WEIGHTS.items():
         text = getattr(note, field)
-        stems = [stem(word) for word in text.split() if is_indexed(word)]
-        if count := stems.count(wanted):
-            score += (
-                weight * (2 - 0.5 ** (count - 1)) * (0.5 * count / len(stems) + 0.5) * (1.1 if text == wanted else 1)
-            )
+        length = sum(not is_stop_word(word) for word in text.split())
+        if count := list(map(term, text.split())).count(wanted):
+            factor = 1 / 32 if wanted.endswith("!") else 1.1 if text == wanted else 1
+            score += weight * (2 - 0.5 ** (count - 1)) * (0.5 * count / max(length, count) + 0.5) * factor
     return score
 
 
@@ -55,15 +61,22 @@ def score_of(note: Note, text: str) -> float:
     """Return 0 unless the note has all words of the text."""
     *earlier, last = text.split()
     own = f"{note.title} {note.body}".split()
-    scores = [score_of_stem(note, stem(word)) for word in set(earlier) if is_indexed(word)]
-    completed = [
-        word
-        for word in filter(is_indexed, own)
-        if word.startswith(last) or stem(word).startswith(last) or (is_indexed(last) and stem(word) == stem(last))
-    ]
-    has_last = completed or (scores and any(word.startswith(last) for word in own))
-    best = max((score_of_stem(note, stem(word)) for word in completed), default=0.0)
-    return fsum([*scores, best]) if has_last and all(scores) else 0.0
+    completed = [one for one in own if one.startswith(last) or term(one).startswith(last) or term(one) == term(last)]
+    best = max((score_of_term(note, term(word)) for word in completed), default=0.0)
+    scores = [*(score_of_term(note, term(word)) for word in set(earlier)), best]
+    return fsum(scores) if all(scores) else 0.0
+
+
+def distance_of(note: Note, text: str) -> tuple[int, bool]:
+    """Return how many typed numbers the note lacks, and whether the words are apart."""
+    own = f"{note.title} {note.body}".split()
+    forms = (str, lambda word: term(word).rstrip("!"))
+    are_side_by_side = " " not in text or any(
+        "".join(f" {typed(word)}" for word in text.split()) in "".join(f" {form(word)}" for word in field.split())
+        for field in (note.title, note.body)
+        for typed, form in product(forms, forms)
+    )
+    return sum(word.isdigit() and word not in own for word in set(text.split())), not are_side_by_side
 
 
 def rounded(ranking: Ranking) -> Ranking:
@@ -108,7 +121,8 @@ class Desk:
     def expected(self, text: str, filter: dict[str, str]) -> Ranking:
         notes = [one for one in self.notes.values() if one.state == filter.get("state", one.state)]
         scores = [(one.id, score_of(one, text)) for one in notes]
-        return rounded(sorted((one for one in scores if one[1]), key=lambda one: (-one[1], one[0])))
+        best = sorted((one for one in scores if one[1]), key=lambda one: (-one[1], one[0]))
+        return rounded([*sorted(best[:100], key=lambda one: distance_of(self.notes[one[0]], text)), *best[100:]])
 
     def unchanged(self, ranking: Ranking) -> Ranking:
         return [one for one in ranking if one[0] not in self.changed]
@@ -132,10 +146,10 @@ def test_the_best_are_the_first_of_the_full_ranking(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_each_prefix_of_an_indexed_word_finds_it(seed: int) -> None:
+def test_each_prefix_of_a_word_finds_it(seed: int) -> None:
     desk = Desk(seed)
     for note in desk.rng.sample([*desk.notes.values()], 2):
-        own = [*filter(is_indexed, f"{note.title} {note.body}".split())]
+        own = f"{note.title} {note.body}".split()
         for word in sorted(set(own))[:3]:
             earlier = desk.rng.choice(["", *own])
             for length in range(1, len(word) + 1):
@@ -157,7 +171,8 @@ def test_pages_have_each_unchanged_match_once_and_in_order(seed: int) -> None:
                 desk.change()
             pages.append(search.page(size, after=pages[-1].next))
         found = ranking_of(one for page in pages for one in page.items)
-        assert desk.unchanged(found) == desk.unchanged(desk.expected(text, filter)), text
+        stable, expected = desk.unchanged(found), desk.unchanged(desk.expected(text, filter))
+        assert stable == expected or (changes and len(found) > 90 and sorted(stable) == sorted(expected)), text
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -180,7 +195,25 @@ def test_changes_between_its_requests_leave_a_search_right(seed: int) -> None:
         found = ranking_of(results)
         assert found == rounded([(note.id, score_of(note, text)) for note, _ in results]), text
         assert all(score and note.state == filter.get("state", note.state) for note, score in results), text
-        assert [score for _, score in found] == sorted((score for _, score in found), reverse=True), text
+        ranks = [(distance_of(note, text), -score) for note, score in results[:100]]
+        assert ranks == sorted(ranks), text
         assert len(dict(found)) == len(found), text
         stable, expected = desk.unchanged(found), desk.unchanged(desk.expected(text, filter))
-        assert stable == (expected[: len(stable)] if 0 < limit == len(found) else expected), text
+        if len(expected) > 90 and (" " in text or text.isdigit()):  # a change decides which others are reordered
+            assert set(stable) <= set(expected) if limit else sorted(stable) == sorted(expected), text
+        else:
+            assert stable == (expected[: len(stable)] if 0 < limit == len(found) else expected), text
+
+
+@pytest.mark.parametrize("seed", SEEDS[2:8])
+def test_an_index_finds_each_word_and_prefix_of_each_script(seed: int) -> None:
+    rng, notes = random.Random(seed), database(Shop()).notes
+    notes.create_index([("text", "text")], default_language=rng.choice(("english", "none", "russian")))
+    drawn = [drawn_text(rng) for _ in range(12)]
+    notes.insert_many({"_id": id, "text": normalize(rng.choice(FORMS), text)} for id, (text, _) in enumerate(drawn))
+    for id, (_, words) in enumerate(drawn):
+        for word in words:
+            typed = normalize(rng.choice(FORMS), f"{rng.choice(['', *words])} {word[: rng.randint(1, len(word) + 1)]}")
+            found = [note["_id"] for note in notes.search(typed, limit=20)]
+            assert id in found, typed
+            assert notes.search(typed).count() == len(found), typed

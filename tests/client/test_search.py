@@ -55,7 +55,8 @@ def mixed() -> Any:
     ("texts", "expected"),
     [
         (["", "   ", "?!", '""', "-", "*", ".*", "\x00", "\ud800", "🙂", "the of", "the "], []),  # no word to find
-        (["refu", "REFU", " refu ", "refu?", "the refu", "refu\ud800"], [0, 1]),
+        (["refu", "REFU", " refu ", "?refu", "\ud800refu"], [0, 1]),
+        (["refu?", "the refu", "refund of "], []),  # a sign ends a word, and no word is dropped
         (["invoice refu", "refused invoices", "Invoice, refused!", "invoice invoice"], [1]),
         (["-invoice", '"invoice', 'refused -"invoice"', "$invoice", "(invoice", "invoice\\", "invoice*"], [1]),
         (
@@ -63,12 +64,12 @@ def mixed() -> Any:
             [],
         ),  # only the last word is a prefix
         (["shipp", "shippin", "ships", "shipping an", "anvil shipped"], [2]),
-        (["refund f", "refund fo", "refund for", "refund for ", "refund of ", "refund for o", "refund for order"], [0]),
+        (["refund f", "refund fo", "refund for", "refund for ", "refund for o", "refund for order"], [0]),
         (["1042", "104", "#1042", "order 10"], [0]),
         (["cafe", "CAFÉ", "cafe\u0301", "zuri", "muller zürich", "cafe andré m", "andre muller"], [3]),
         (["andre smith", "andré smith"], [4]),
         (["and", "andre", "André"], [3, 4]),
-        (["an", "the an"], [2, 3, 4]),
+        (["an"], [2, 3, 4]),
         (["ada.lovelace@example.org", "ada.lovelace@exa", "ada.lovelace@", "lovelace", "example.org"], [5]),
         (["заказ", "ПРИШ", "заказ пришел"], [6]),
         (["ΕΛΛΗΝΙΚΑ", "γραμ"], [7]),
@@ -97,7 +98,9 @@ def test_either_apostrophe_finds_both(stored: str, typed: str) -> None:
     for texts, expected in [
         (["can't login", "login can't", "'can't login'"], [0]),
         (["o'", "o'b", "O'Brien", "o'brien's call", "brien"], [1]),
-        (["customer's", "customer's inv", "'the invoice'", "'invo", "invoice '"], [2, 4]),
+        (["customer's", "customer's inv", "'invo", "invoice '"], [2, 4]),
+        (["cant login", "can"], [0]),
+        (["obrien"], [1]),
         (["shipp", "'shipp", "error 'shipping' f"], [3]),
         (["'", "o'neill"], []),
     ]:
@@ -250,6 +253,8 @@ def test_each_tenant_searches_its_own_documents(zkv_client: zkv.Client, model: A
         assert (await cursor.count(), (await cursor.explain())["executionStats"]["nReturned"]) == (2, 2)
         assert [ids([one]) async for one in cursor] == [[2], [1]]
         assert (await awaited.search("inv").with_scores().page(1)).items == [(ticket(2, "invoice"), 1.0)]
+        marked = await awaited.search("late").with_excerpts("subject").to_list()
+        assert marked == [(ticket(1, "late invoice"), {"subject": [("late", True), (" invoice", False)]})]
         assert await app.aio.transact(inside) == [3]
         await app.aio.client.close()
 
@@ -260,6 +265,7 @@ def test_each_tenant_searches_its_own_documents(zkv_client: zkv.Client, model: A
         cursor, token = tickets.search("inv"), tickets.search("inv").page(1).next
     with app.tenant("b"):
         assert tickets.search("inv").page(5) == zkv.Page([], None)  # it has not written yet
+        assert tickets.search("inv").with_excerpts("subject").to_list() == []
         assert ids(cursor) == [2, 1]
         with pytest.raises(zkv.InvalidPageToken):
             tickets.search("inv").page(1, after=token)

@@ -1,9 +1,10 @@
-"""The cursors of `search`, for dicts and for models. `zkv.documents.text` decides what matches, and in which order."""
+"""The cursors of `search`, for dicts and for models. `zkv.documents.search` decides what matches, and the order."""
 
 from collections.abc import AsyncIterator, Callable, Generator, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final, Self
 
+from zkv.client.documents.excerpt_fields import ExcerptFields
 from zkv.client.shared_methods import twin_of
 from zkv.core.client.steps import Steps
 from zkv.documents.errors import Code, DocumentError
@@ -19,6 +20,7 @@ from zkv.documents.methods import (
     _require_fields,
 )
 from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
+from zkv.documents.search.excerpts import ExcerptPiece
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.queries.cursors import Cursor
 from zkv.documents.store.reading.paging import Page
@@ -35,24 +37,31 @@ _NO_INDEX: Final = (
 
 @dataclass(frozen=True)
 class Search:
-    """The steps of one search. `read` makes a result of a document."""
+    """The steps of one search. `read` makes a result of a document, and `check_field` refuses a path that none has.
+
+    Each of `additions` makes a pair of what is there so far, and the excerpts or, for None, the score.
+    """
 
     prepare: Prepare
     filter: Spec
     read: Callable[[Document], Any]
     projection: Projection = None
     types: PythonTypes = DEFAULT_TYPES
-    has_scores: bool = False
+    check_field: Callable[[str], object] = str
+    additions: tuple[ExcerptFields | None, ...] = ()
 
     def find(self, *, sort: SortSpec, **options: Any) -> Steps[Cursor]:
         """Begin the query. The `options` are those of `CollectionMethods.find`."""
         methods, filter, order = yield from self.prepare(self.filter, sort)
-        return (yield from methods.find(filter, self._fields(), order, **options))
+        cursor = yield from methods.find(filter, self._fields(), order, **options)
+        yield from self._prepare_excerpts(methods)
+        return cursor
 
     def page(self, *, sort: SortSpec, **options: Any) -> Steps[Page[Any]]:
         """Return one page of results."""
         methods, filter, order = yield from self.prepare(self.filter, sort)
         page = yield from methods.page(filter, self._fields(), sort=order, **options)
+        yield from self._prepare_excerpts(methods)
         return Page(list(map(self.result, each(page.items))), page.next)
 
     def count(self, *, sort: SortSpec, **options: Any) -> Steps[int]:
@@ -62,13 +71,20 @@ class Search:
 
     def result(self, document: Document) -> Any:
         """Return what the caller gets for a document of `find`."""
-        if not self.has_scores:
+        if not self.additions:
             return self.read(document)
-        score = document.pop(_SCORE)
-        return self.read(document), score
+        score = document.pop(_SCORE, None)
+        plain = result = self.read(document)
+        for excerpts in self.additions:
+            result = result, score if excerpts is None else excerpts.of(plain, document)
+        return result
+
+    def _prepare_excerpts(self, methods: CollectionMethods) -> Steps[None]:
+        for excerpts in filter(None, self.additions):
+            yield from excerpts.use_index_of(methods)
 
     def _fields(self) -> Projection:
-        if not self.has_scores:
+        if None not in self.additions:
             return self.projection
         return {**_require_fields("projection", _fields_of(self.projection)), _SCORE: {"$meta": "textScore"}}
 
@@ -112,8 +128,15 @@ class _SearchCursor(QueryBuilder):
     def _run(self, steps: Steps[Any]) -> Any:
         return self._run_steps(_naming_the_cure(steps))
 
-    def _scored(self) -> tuple[Callable[[Steps[Any]], Any], Search, Mapping[str, Any]]:
-        return self._run_steps, replace(self._search, has_scores=True), self._query._options
+    def _adding(self, addition: ExcerptFields | None) -> tuple[Callable[[Steps[Any]], Any], Search, Mapping[str, Any]]:
+        additions = tuple(dict.fromkeys((*self._search.additions, addition)))
+        return self._run_steps, replace(self._search, additions=additions), self._query._options
+
+    def _excerpts(self, fields: tuple[str, ...], length: int) -> ExcerptFields:
+        excerpts = ExcerptFields(self._search.filter["$text"]["$search"], fields, length)
+        for field in fields:
+            self._search.check_field(field)
+        return excerpts
 
 
 class SearchResults[T](_SearchCursor):
@@ -126,7 +149,17 @@ class SearchResults[T](_SearchCursor):
 
     def with_scores(self) -> "SearchResults[tuple[T, float]]":
         """Return a new cursor for this search, whose results are pairs (result, score). A higher score is better."""
-        return SearchResults(*self._scored())
+        return SearchResults(*self._adding(None))
+
+    def with_excerpts(
+        self, *fields: str, length: int = 160
+    ) -> "SearchResults[tuple[T, dict[str, list[ExcerptPiece]]]]":
+        """Return a new cursor for this search, whose results are pairs (result, excerpt of each field by its name).
+
+        An excerpt has up to `length` characters around the most typed words, and a piece `…` where it cuts the text.
+        A field can be a path, also through lists. If the result has no text there, the excerpt is empty.
+        """
+        return SearchResults(*self._adding(self._excerpts(fields, length)))
 
     def count(self) -> int:
         """Return the number of results, after `skip` and up to `limit`. The cursor keeps its place."""
@@ -168,7 +201,12 @@ class AsyncSearchResults[T](_SearchCursor):
         return page
 
     def with_scores(self) -> "AsyncSearchResults[tuple[T, float]]":
-        return AsyncSearchResults(*self._scored())
+        return AsyncSearchResults(*self._adding(None))
+
+    def with_excerpts(
+        self, *fields: str, length: int = 160
+    ) -> "AsyncSearchResults[tuple[T, dict[str, list[ExcerptPiece]]]]":
+        return AsyncSearchResults(*self._adding(self._excerpts(fields, length)))
 
     async def count(self) -> int:
         count: int = await self._run(self._search.count(**self._query._options))

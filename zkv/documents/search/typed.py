@@ -1,18 +1,9 @@
 """Reads what a user has typed into a search box. It has no syntax, and a result needs all of its words."""
 
-from typing import Final
-
-from zkv.documents.meter import tick
-from zkv.documents.search.letters import folded, kinds
-from zkv.documents.search.table import DIGIT, JOINER, SEPARATOR, SIGN, UNSPACED
+from zkv.documents.search.order import codes_of, distance
 from zkv.documents.search.vocabulary import sequences
 from zkv.documents.search.words import Placed, Run, is_contraction, is_possessive, is_stop_word, runs
 from zkv.documents.text.clauses import Clause
-
-_OPENING: Final = "\"'(\xa1\xbf\u201c\u201e\xab"  # the punctuation of a sentence is no part of a code
-_CLOSING: Final = "\"').,;:!?\u201c\u201d\xbb\u3001\u3002"
-_OF_CODES: Final = frozenset((DIGIT, JOINER, SEPARATOR, SIGN))
-_APART: Final = ("", SEPARATOR, JOINER, SIGN, UNSPACED)  # the kinds that continue no word
 
 
 class TypedText:
@@ -31,19 +22,17 @@ class TypedText:
         self.runs = [run for run in found if run.parts] or found
         self._language = language
         self._end = len(text.rstrip(" "))
-        self.clauses = list(dict.fromkeys([clause for run in self.runs for clause in self.clauses_of(run)]))
+        self.clauses = list(dict.fromkeys([clause for run in self.runs for clause in self._clauses(run)]))
         self.phrases = [self._needles([run])[0] for run in self.runs if run.is_unspaced and len(run.parts) > 2]
-        pieces = [one.lstrip(_OPENING).rstrip(_CLOSING) for one in folded(text).split(" ")]
-        self.codes = sorted({one for one in pieces if not _OF_CODES.isdisjoint(kinds(one))})
+        self.codes = codes_of(text)
         self._side_by_side = self._needles(self.runs) if len(self.runs) > 1 else [""]
         self.reorders = bool(self.runs) and (len(self.runs) > 1 or bool(self.codes))
 
     def distance(self, line: str) -> int:
-        """Return 0 if a `line` has all codes exactly, and the words side by side. A missing code counts more."""
-        missing = sum([not _has_code(line, code) for code in self.codes])
-        return 2 * missing + (not any(map(line.__contains__, self._side_by_side)))
+        """Return 0 if a `line` has all codes exactly, and the words side by side."""
+        return distance(line, self.codes, self._side_by_side)
 
-    def clauses_of(self, run: Run) -> list[Clause]:
+    def _clauses(self, run: Run) -> list[Clause]:
         """Return the clauses of one of the `runs`. For each part of `e-mail`, the word `email` suffices too."""
         if run.is_unspaced and not run.joined:
             return [Clause(None, run.parts[0].word.spelling, is_required=True, is_prefix=True)]
@@ -62,20 +51,3 @@ class TypedText:
     def _needles(self, some: list[Run]) -> list[str]:
         end = "" if some[-1].indexed[-1].end == self._end else " "
         return [one + end for one in dict.fromkeys(sequences(some))]
-
-
-def _has_code(line: str, code: str) -> bool:
-    """Whether the line has the code, and not only as a part of a longer one, as `3.2` is of `3.2.1`."""
-    start = line.find(code, line.rindex("\t"))
-    while start >= 0:
-        tick()
-        end = start + len(code)
-        if _ends(code[-1], line[end : end + 2]) and _ends(code[0], line[start - 2 : start][::-1]):
-            return True
-        start = line.find(code, start + 1)
-    return False
-
-
-def _ends(edge: str, beyond: str) -> bool:
-    """Whether a code ends at the character `edge`, given the next two characters on that side."""
-    return kinds(edge) in _APART or kinds(beyond[1:] if beyond[:1] in ".-" else beyond[0]) in _APART

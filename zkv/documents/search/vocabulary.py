@@ -6,7 +6,7 @@ same score, and an index has one entry for both.
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from itertools import batched, chain
 from operator import itemgetter
@@ -95,6 +95,12 @@ def line(texts: Iterable[Text], *, with_codes: bool = True) -> str:
         if with_codes:
             codes += chain.from_iterable(_found(_MAY_BE_CODE, folded(text.content)))
     return " \n".join([*found, "\t" + "\n".join(codes)])
+
+
+def pieces_with(text: str, language: str, is_wanted: Callable[[Word], object]) -> Iterator[tuple[int, str]]:
+    """Yield the place and the characters of each piece of the text that has a wanted word. No run leaves its piece."""
+    known = _pieces_of(language)
+    return ((one.start(), one[0]) for one in _PIECE.finditer(text) if any(map(is_wanted, known[one[0]].words)))
 
 
 def sequences(found: Sequence[Run]) -> tuple[str, str, str]:

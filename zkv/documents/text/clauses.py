@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from zkv.documents.meter import each
 from zkv.documents.text.fields import Vocabulary
-from zkv.documents.text.words import ends_within_word, spells_stop_word, without_apostrophes, words
+from zkv.documents.text.words import Word, ends_within_word, spells_stop_word, without_apostrophes, words
 
 
 class Clause(NamedTuple):
@@ -40,6 +40,10 @@ class Clause(NamedTuple):
             if (fits(spelling, typed) or fits(term, typed)) and not is_stop_word
         ]
         return max([own, *others])
+
+    def selects(self, word: Word) -> bool:
+        """Return whether the clause selects the word."""
+        return self.score(Vocabulary({word.term: 1.0}, {word})) > 0
 
     def fits_stop_word(self, found: Vocabulary) -> bool:
         """Return whether the clause can stand for a stop word of the document."""

@@ -48,6 +48,11 @@ class TextFields:
         """Yield the indexed strings. Raises DocumentError if the document names an unknown language."""
         return self._in_document(document, "", self.language)
 
+    def language_of(self, document: Mapping[str, Any]) -> str:
+        """Return the language of the document's own fields: the one that it names, or else that of the index."""
+        name = document.get(self._override)
+        return (language_named(name) if is_string(name) else None) or self.language
+
     def _in_document(self, document: Mapping[str, Any], prefix: str, language: str) -> Iterator[Text]:
         if self._override in document:
             language = _language(document[self._override])

@@ -38,7 +38,7 @@ class TextSearch(dict[str, Any]):
 
     Every matching document has a word for one of the `clauses`, and for each required one. `adds_score` says that a
     pipeline needs the score, so the documents must get the field `SCORE_FIELD`. `has_own_words` says that the clauses
-    select words of `zkv.documents.search`, and `reorders` that `closest_first` can change the order by score.
+    select words of `zkv.documents.search`, and `reorders` that `distance` can change the order by score.
     """
 
     has_own_words = False

@@ -161,7 +161,7 @@ def test_tenants_are_replaced(
     billing.spoil("acme")
     billing.spoil("newer")
     assert command(cluster, saved, f"restore {source} {selection}") != 0
-    assert command(cluster, saved, f"restore {source} {selection} --replace") == 0
+    assert command(cluster, saved, f"restore {source} {selection} --replace --run-tasks") == 0
     assert list(billing.app.tenants) == NAMES
     for name in NAMES:
         billing.assert_documents(name)
@@ -172,7 +172,7 @@ def test_tenants_are_replaced(
 @pytest.mark.parametrize(("options", "app"), [("", "billing"), ("--app billing --as copy", "copy")])
 def test_tenants_return_in_a_new_cluster(saved: Path, options: str, app: str) -> None:
     with SingleNode() as other, other.client(timeout_s=30) as client:
-        assert command(other, saved, f"restore full.zkv {options}") == 0
+        assert command(other, saved, f"restore full.zkv {options or '--run-tasks'}") == 0
         billing = Billing(client, app)
         for name in NAMES:
             billing.assert_documents(name)

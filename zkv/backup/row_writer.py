@@ -118,6 +118,8 @@ class RowWriter:
         """Send the requests of one piece together, as soon as the session's window has room for all its rows."""
         while self._unanswered and not self._has_room(rows) and not self.stops:
             self._driver.turn()
+        if self.stops:
+            return
         self._send(table, requests, self._sent_rows)
         self._sent_rows += rows
         self._driver.turn(most_ms=0)

@@ -2,9 +2,10 @@
 
 import io
 import random
+from collections.abc import Sequence
 
 from zkv.backup.encryption import Keys, encrypting
-from zkv.backup.format import ArchivedRow, ArchivedTable, Header, Rows
+from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Header, Rows
 from zkv.backup.locations import Location
 from zkv.backup.names import parts_prefix
 from zkv.backup.parts import Head, Part, begin_part, part_name, write_head
@@ -38,14 +39,22 @@ def saved(keys: Keys = (), *, value_bytes: int = 20) -> bytes:
     return file.getvalue()
 
 
-def save_in_parts(location: Location, name: str, run: str = "0a", header: Header | None = None) -> list[str]:
-    """Store a backup of three parts of equal size, with one row each. Returns the names of their files."""
+def save_in_parts(
+    location: Location,
+    name: str,
+    run: str = "0a",
+    header: Header | None = None,
+    parts: Sequence[Sequence[Content]] = (),
+) -> list[str]:
+    """Store a backup of these parts, or else of three of equal size with one row each. Returns their files."""
     header, sizes = header or Header(CREATED_S, 1, TABLES), dict[str, int]()
-    for number in range(3):
+    for number, pieces in enumerate(
+        parts or [[Rows(0, (ArchivedRow(key, b"v", 1, 0),))] for key in (b"0", b"1", b"2")]
+    ):
         with location.writing(parts_prefix(name) + part_name(run, number), sizes) as file:
             begin_part(file, part_name(run, number))
-            write_archive(file, header, iter([Rows(0, (ArchivedRow(b"%d" % number, b"v", 1, 0),))]), lambda rows: None)
-    parts = tuple(Part(file.rpartition("/")[2], size) for file, size in sizes.items())
+            write_archive(file, header, iter(pieces), lambda rows: None)
+    listed = tuple(Part(file.rpartition("/")[2], size) for file, size in sizes.items())
     with location.writing(name) as file:
-        write_head(file, Head(name, header, parts))
+        write_head(file, Head(name, header, listed))
     return list(sizes)

@@ -16,7 +16,7 @@ from zkv.core.client.changefeeds.changefeed import Changefeed
 from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.snapshot_requests import PointRequest
-from zkv.errors import InvalidRequest
+from zkv.errors import InvalidRequest, TooLarge
 from zkv.lab.sim.environment.world import MS
 from zkv.lab.sim.faults.swarm import small_limits
 
@@ -186,3 +186,16 @@ def test_each_damaged_cut_missing_or_foreign_file_is_refused(backup: Backup) -> 
         if name != third.name.file:
             with pytest.raises(InvalidRequest, match="is missing"):
                 Timeline(content.keys() - {name}).choose(third.name.time_ms)
+
+
+def test_changes_that_are_too_large_for_one_file_begin_a_new_full_backup(backup: Backup) -> None:
+    def writing(name: str):
+        if name.endswith(".point") and name.startswith(first.name.base.removesuffix(".zkv")):
+            raise TooLarge("the file is larger than the maximum of one file in S3")
+        return backup.files.writing(name)
+
+    first = backup.point()
+    backup.do(op.mput(ROWS, table=TABLE))
+    backup.recorder = backup.recorder._replace(writing=writing)
+    second = backup.point()
+    assert (second.name.base != first.name.base, backup.values(second)) == (True, ROWS)

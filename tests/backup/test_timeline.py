@@ -101,7 +101,7 @@ def test_other_text_is_refused(text: str) -> None:
 
 def test_changed_keys_are_found_after_they_have_left_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stored, "_KEYS_IN_MEMORY", 3)
-    keys = stored._ChangedKeys()
+    keys = stored.ChangedKeys()
     for number in range(8):
         keys.add(b"%d" % number)
     assert [b"%d" % number in keys for number in range(10)] == [True] * 8 + [False] * 2

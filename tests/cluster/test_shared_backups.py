@@ -137,6 +137,25 @@ def test_processes_end_with_a_killed_backup_which_does_not_count(cluster, tmp_pa
     assert backups_in(open_location(str(tmp_path))) == []
 
 
+def test_continuous_backup_has_parts_and_begins_anew_when_one_is_lost(cluster, tmp_path):
+    options = ["--every", "200ms", "--processes", 2, "--address", cluster.address]
+    with zkv_process("", "backups", "follow", tmp_path, *options):
+        wait_until(lambda: len(list(tmp_path.glob("*.log/*.point"))) > 1, "a point after the full backup")
+        assert run(["backups", "verify", str(tmp_path), "--to", "latest"]) == 0
+        max(tmp_path.glob("*.parts/*")).unlink()
+        wait_until(lambda: len(list(tmp_path.glob("*.zkv"))) > 1, "a new full backup")
+    assert saved_rows(tmp_path) == sorted((ROWS | LARGE).items())
+
+
+def test_backup_is_one_file_until_the_upgrade_is_finished(cluster, tmp_path, monkeypatch, capsys):
+    in_small_parts(monkeypatch)
+    monkeypatch.setattr("zkv.cli.backups.backup.finished_in", lambda shard_map: 0)
+    assert command(cluster, "backup", tmp_path, "--processes", 2) != 0
+    assert "zkv upgrade finish" in capsys.readouterr().err
+    assert command(cluster, "backup", tmp_path) == 0
+    assert [path.read_bytes()[:13] for path in tmp_path.glob("zkv-*")] == [b"zkv backup 3\n"]
+
+
 def is_running(process):
     with suppress(psutil.NoSuchProcess):
         return process.status() != psutil.STATUS_ZOMBIE

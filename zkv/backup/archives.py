@@ -89,12 +89,17 @@ class PartedArchive:
         self.name = location.address(head.name)
         self.size = sum([part.size for part in head.parts])
         self.head = head
-        self._location = location
+        self.location = location
         self._reads = CountedReads(location)
 
     def read(self) -> tuple[Header, Iterator[Content]]:
-        self._reads = CountedReads(self._location)
-        return self.head.header, cast(Iterator[Content], self.head.skim(self._reads.reading, lambda table: True))
+        header, pieces = self.skim(lambda table: True)
+        return header, cast(Iterator[Content], pieces)
+
+    def skim(self, needs_rows: NeedsRows) -> tuple[Header, Iterator[Content | PieceSize]]:
+        """Read the backup from its beginning, as `skim_archive` does."""
+        self._reads = CountedReads(self.location)
+        return self.head.header, self.head.skim(self._reads.reading, needs_rows)
 
     def tell(self) -> int:
         return self._reads.tell()

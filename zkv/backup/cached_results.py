@@ -19,12 +19,11 @@ from zkv.errors import Conflict
 _ATTEMPTS: Final = 3
 
 
-class RestoredResults:
-    """Remembers a digest of each result that a restore has written."""
+class ResultDigests:
+    """Adds a digest of each result that a restore writes to `digests`."""
 
-    def __init__(self, client: zkv.Client) -> None:
-        self._client = client
-        self._digests: set[bytes] = set()
+    def __init__(self, digests: set[bytes]) -> None:
+        self._digests = digests
         self._large = _hash(b"", b"")  # of the parts of a large value so far
 
     def add(self, piece: Content) -> None:
@@ -38,6 +37,14 @@ class RestoredResults:
             self._large.update(piece.row.value)
             if piece.is_last:
                 self._digests.add(self._large.digest())
+
+
+class RestoredResults:
+    """Tells the results that a restore has written from the others, by their `ResultDigests`."""
+
+    def __init__(self, client: zkv.Client, digests: set[bytes]) -> None:
+        self._client = client
+        self._digests = digests
 
     def delete_others(self, database: str) -> None:
         """Delete the results and claims of this database's app, except the restored ones. Raises ZkvError."""

@@ -4,10 +4,11 @@ The process that has taken the snapshot keeps it open, and saves the first parts
 snapshot. Each gets some shards, reads them until its part is full, and returns the positions that it has reached.
 """
 
+import errno
 import io
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from secrets import token_hex
 from typing import BinaryIO, Final, NamedTuple
@@ -23,6 +24,7 @@ from zkv.backup.saving import Unread, UnreadRows, all_unread, write_archive
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.client.transactions.snapshot_requests import JoinRequest
 from zkv.core.protocol.new_forms import BACKUP_PARTS
+from zkv.errors import InvalidRequest
 
 PART_BYTES = 16 * 1024 * 1024  # of rows, before compression; the least that a full part has
 PARTS_ALONE = 4  # by default, further processes start only after so many
@@ -57,6 +59,11 @@ class _Saved(NamedTuple):
     rows: int
     size: int
     unread: list[Unread]
+
+
+def part_bytes(size: int) -> int:
+    """Return the bytes at which a part is full, in a backup that has at least `size` bytes."""
+    return min(max(PART_BYTES, size // _GROWTH), _PART_BYTES_MAX)
 
 
 def save_backup(
@@ -139,29 +146,32 @@ class _Run:
     def _next_task(self, idle: int) -> Callable[[tuple[zkv.Client, _Target]], _Saved] | None:
         count = min(-(-len(self._unread) // idle), _UNREAD_PER_TASK)
         some, self._unread = self._unread[:count], self._unread[count:]
-        most = min(max(PART_BYTES, self._size // _GROWTH), _PART_BYTES_MAX)
-        return partial(_save_part, self.next_name(), some, most) if some else None
+        return partial(_save_part, self.next_name(), some, part_bytes(self._size)) if some else None
 
     def head(self) -> Head:
-        """Return the head. Raises InvalidRequest if a part is gone, as when a slow backup was taken for abandoned."""
+        """Return the head. Raises OSError if a part is gone, as when a slow backup was taken for abandoned."""
         assert not self._unread
         location, name, header, _ = self.target
         head = Head(name, header, tuple(sorted(self._parts, key=lambda part: part.name)))
-        with suppress(OSError):  # the job may lack the right to list
-            head.check_sizes(location.sizes(parts_prefix(name)))
+        try:
+            with suppress(OSError):  # the job may lack the right to list
+                head.check_sizes(location.sizes(parts_prefix(name)))
+        except InvalidRequest as error:
+            raise OSError(errno.EIO, error.what, location.address(name)) from error
         return head
 
     @contextmanager
     def deleted_on_failure(self) -> Iterator[None]:
-        is_complete, location, prefix = False, self.target.location, parts_prefix(self.target.name)
-        try:
+        with ExitStack() as stack:
+            stack.callback(self._delete_parts)
             yield
-            is_complete = True
-        finally:
-            with suppress(OSError):  # a later backup deletes them
-                for name in () if is_complete else location.sizes(prefix):
-                    if name.startswith(prefix + self._id):
-                        location.delete(name)
+            stack.pop_all()
+
+    def _delete_parts(self) -> None:
+        location, prefix = self.target.location, parts_prefix(self.target.name)
+        with suppress(OSError):  # a later backup deletes them
+            for name in [one for one in location.sizes(prefix) if one.startswith(prefix + self._id)]:
+                location.delete(name)
 
 
 @contextmanager

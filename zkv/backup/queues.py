@@ -8,8 +8,8 @@ The key of a ready job contains a version of the table. Until the restore has ra
 therefore get the key of a saved job. The saved job then gets another key at the same place in the queue.
 """
 
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -41,19 +41,53 @@ def pauses_for(table: ArchivedTable, piece: Content, *, pauses_all: bool) -> set
     return {key for row in piece.rows if (key := pause_key_of(row.key)) and (pauses_all or key == row.key)}
 
 
+class QueueChanges(NamedTuple):
+    """Which saved jobs of a restore need another key, because producers have already used the new table."""
+
+    shifts_ms: dict[str, dict[bytes, int]]  # by table and queue: the present time minus the saved one
+    early_keys: dict[str, set[bytes]]  # by table: of ready jobs with versions from before the raise
+
+    def adjusted(self, table: str, rows: list[ArchivedRow]) -> list[ArchivedRow]:
+        """Return the saved rows as they must be written, with other keys where new jobs or clocks require them.
+
+        If a queue keeps the clock that a producer has created, its saved clock row is left out.
+        """
+        if taken := self.early_keys.get(table):
+            rows = [
+                replace(row, key=queues.key_with_id(row.key, row.value)) if row.key in taken else row for row in rows
+            ]
+        shifts_ms = self.shifts_ms.get(table)
+        if not shifts_ms:
+            return rows
+        found = []
+        for row in rows:
+            shift_ms = shifts_ms.get(queues.name_of(row.key))
+            if shift_ms is None:
+                found.append(row)
+            elif not queues.is_clock(row.key):
+                key, value = queues.shifted_row(row.key, row.value, shift_ms)
+                found.append(replace(row, key=key, value=value))
+        return found
+
+
 class RestoredQueues:
-    """Tracks which saved jobs of a restore need another key, because producers have already used the new table."""
+    """Prepares the queues of a table that serves during its restore, and finds their `changes`."""
 
     def __init__(self, client: zkv.Client) -> None:
         self._client = client
-        self._shifts_ms: dict[str, dict[bytes, int]] = {}  # by table and queue: the present time minus the saved one
-        self._early_keys: dict[str, set[bytes]] = {}  # by table: of ready jobs with versions from before the raise
+        self.changes = QueueChanges({}, {})
+
+    def continue_with(self, changes: QueueChanges, clocks: Mapping[str, Sequence[ArchivedRow]]) -> None:
+        """Take the changes of an earlier attempt. The `clocks` that it has started stay as they are, by table."""
+        self.changes = changes
+        for table, rows in clocks.items():
+            for row in rows:
+                changes.shifts_ms.setdefault(table, {}).setdefault(queues.name_of(row.key), 0)
 
     def start_clocks(self, table: str, clocks: Sequence[ArchivedRow]) -> None:
         """Write the saved clock rows of a table's queues, except where a queue already has a clock. Raises ZkvError.
 
-        For such a queue, the difference between the two clocks is remembered, and `adjusted` shifts its saved jobs by
-        it.
+        For such a queue, `changes` shifts the saved jobs by the difference between the two clocks.
         """
         for start in range(0, len(clocks), _CLOCKS_AT_A_TIME):
             rows = clocks[start : start + _CLOCKS_AT_A_TIME]
@@ -71,32 +105,10 @@ class RestoredQueues:
         """
         if table.delimiter == DELIMITER:
             keys = [key for key, _ in self._client.scan(table=table.name, prefix=prefix)]
-            self._early_keys.setdefault(table.name, set()).update(filter(queues.is_appended_job, keys))
-
-    def adjusted(self, table: str, rows: list[ArchivedRow]) -> list[ArchivedRow]:
-        """Return the saved rows as they must be written, with other keys where new jobs or clocks require them.
-
-        If a queue keeps the clock that a producer has created, its saved clock row is left out.
-        """
-        if taken := self._early_keys.get(table):
-            rows = [
-                replace(row, key=queues.key_with_id(row.key, row.value)) if row.key in taken else row for row in rows
-            ]
-        shifts_ms = self._shifts_ms.get(table)
-        if not shifts_ms:
-            return rows
-        found = []
-        for row in rows:
-            shift_ms = shifts_ms.get(queues.name_of(row.key))
-            if shift_ms is None:
-                found.append(row)
-            elif not queues.is_clock(row.key):
-                key, value = queues.shifted_row(row.key, row.value, shift_ms)
-                found.append(replace(row, key=key, value=value))
-        return found
+            self.changes.early_keys.setdefault(table.name, set()).update(filter(queues.is_appended_job, keys))
 
     def _keep_present_clock(self, table: str, saved: ArchivedRow) -> None:
         present = self._client.ask(ops.get_entry(saved.key, table=table)).result()
         if present is not None and present.ttl_s is not None:
             shift_ms = saved.ttl_ms - round(present.ttl_s * 1_000)
-            self._shifts_ms.setdefault(table, {})[queues.name_of(saved.key)] = shift_ms
+            self.changes.shifts_ms.setdefault(table, {})[queues.name_of(saved.key)] = shift_ms

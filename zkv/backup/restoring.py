@@ -1,7 +1,7 @@
 """A restore in its steps: check the whole backup, compare it with the cluster, and only then write."""
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Final, NamedTuple
@@ -10,51 +10,52 @@ import zkv
 from zkv.backup import obstacles
 from zkv.backup.ageing import Ageing
 from zkv.backup.app_writer import AppWriter, SavedApp
-from zkv.backup.archives import Archive, FileArchive
+from zkv.backup.archives import Archive, FileArchive, PartedArchive
 from zkv.backup.cached_results import RestoredResults
 from zkv.backup.collection_writer import CollectionWriter, namespace_of, require_writable
+from zkv.backup.findings import Findings, has_findings
 from zkv.backup.format import (
     ArchivedAccess,
     ArchivedRow,
     ArchivedTable,
     Content,
     Header,
-    LargePart,
     PieceSize,
     Rows,
     TenantHeader,
     rows_in,
 )
-from zkv.backup.gateway_reports import describes_gateway
+from zkv.backup.journal import Journal, Plan, TakenOver, drop_journals
 from zkv.backup.obstacles import TableSize
-from zkv.backup.page_order import PageOrder
-from zkv.backup.queues import RestoredQueues, pauses_for, saved_clocks
+from zkv.backup.piece_writer import PieceWriter, Written, write_all
+from zkv.backup.queues import RestoredQueues
 from zkv.backup.quotas import present_quotas, quotas_with_sizes, require_rights, restorable_quotas, restore_quotas
 from zkv.backup.row_writer import RowWriter
-from zkv.backup.saved_tasks import SavedTasks
 from zkv.backup.selection import Selection, tenant_in
+from zkv.backup.shared_writing import EARLY, Load, Shared, SharedWriting, guarded_writer
+from zkv.backup.shares import Sharing
 from zkv.backup.staging import StagedTables
 from zkv.backup.tables import create_table, raise_versions, require_nodes, restored_version_floor
 from zkv.backup.tenant_writer import ChosenTenant, TenantWriter
 from zkv.backup.users import has_users, restore_access
+from zkv.client.callback_client import CallbackClient
 from zkv.client.documents import blocking as documents
 from zkv.core.apps.start import AppStart, create_documents_table
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import tenant_spellings
 from zkv.core.formats.apps import app_prefix
 from zkv.core.formats.documents import RESTORE_MARK
-from zkv.core.formats.queues import DELIMITER, PAUSED
+from zkv.core.formats.queues import PAUSED
 from zkv.core.formats.redis import is_redis_database
 from zkv.core.protocol.quotas import Quota
+from zkv.core.staged_names import staged as staged_name
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.documents.store.operations.collection_restores import SavedCatalogue, SavedCollection
-from zkv.documents.store.operations.restored_ids import id_in, reserve_ids
+from zkv.documents.store.operations.restored_ids import reserve_ids
 from zkv.documents.store.operations.restores import (
     SavedRow,
     databases_in,
-    follows_pieces,
-    is_restored_last,
     restore_catalogue,
     rows_to_restore,
 )
@@ -63,7 +64,6 @@ from zkv.monitoring import gateways
 from zkv.net import machine
 from zkv.net.machine import now_ms
 
-_ROWS_AT_A_TIME: Final = 100
 _STAGING_HINTS: Final[dict[type, str]] = {
     OutOfDiskSpace: "; if the disks cannot hold both copies, drop the old tables first",
     NoSuchTable: "; a long pause, another restore, or a flush of the old table can have ended this restore",
@@ -102,42 +102,36 @@ class Checked(NamedTuple):
         return [*self.collections.values(), *[one for tenant in self.tenants for one in tenant.saved.collections]]
 
 
-def check(archive: Archive, selection: Selection, report: Report, *, users: bool) -> Checked:
+def check(
+    archive: Archive, selection: Selection, report: Report, *, users: bool, sharing: Sharing | None = None
+) -> Checked:
     """Read the whole backup to verify it, and collect what a restore needs to know before it writes.
 
-    `report` gets the number of rows read so far. Without `users`, the result has no users and roles. Raises
-    InvalidRequest if the backup is damaged, or lacks a selected table, collection, app or tenant.
+    `report` gets the number of rows read so far. Without `users`, the result has no users and roles. A `sharing` of the
+    archive needs a selection of whole tables. Raises InvalidRequest if the backup is damaged, or lacks a selected
+    table, collection, app or tenant.
     """
     selection.check()
     names = {namespace_of(selection.new_name or name): namespace_of(name) for name in selection.collections}
     apps = [SavedApp(name, selection.new_name or name) for name in dict.fromkeys(selection.apps)]
-    header, pieces = archive.skim(_needs_rows) if isinstance(archive, FileArchive) else archive.read()
-    is_whole = not isinstance(header, TenantHeader)
-    tables, catalogue, rows = selection.tables_of(header), SavedCatalogue(header.created_s, is_whole=is_whole), 0
-    sizes, passed = {table.name: TableSize() for table in tables.values()}, archive.tell()
-    clocks: dict[str, list[ArchivedRow]] = {name: [] for name in sizes}
-    ids: set[bytes] = set()
-    pauses: set[bytes] = set()
-    tasks = SavedTasks()
+    header, pieces = _skimmed(archive) if sharing is None else (sharing.shares.header, iter(()))
+    tables = selection.tables_of(header)
+    catalogue = SavedCatalogue(header.created_s, is_whole=not isinstance(header, TenantHeader))
+    found, passed = Findings(tables, pauses_all=selection.pauses_tasks), archive.tell()
+    if sharing is not None:
+        assert selection.has_only_tables
+        found.add_shares(sharing, report)
     for piece in pieces:
         before, passed = passed, archive.tell()
-        rows += rows_in(piece)
-        report(rows)
-        if piece.table in tables:
-            sizes[tables[piece.table].name].add(piece, passed - before)
-        if isinstance(piece, PieceSize):
+        found.add(piece, passed - before)
+        report(found.rows)
+        if selection.has_only_tables or isinstance(piece, PieceSize) or header.tables[piece.table].name != DOCUMENTS:
             continue
-        if piece.table in tables:
-            clocks[tables[piece.table].name] += saved_clocks(tables[piece.table], piece)
-            pauses |= pauses_for(tables[piece.table], piece, pauses_all=selection.pauses_tasks)
-            if tables[piece.table].name == DOCUMENTS and tables[piece.table].delimiter and isinstance(piece, Rows):
-                ids.update(filter(None, [id_in(row.key, row.value) for row in piece.rows]))
-        if (apps or piece.table in tables) and header.tables[piece.table].name == DOCUMENTS:
-            tasks.add(piece)
-        if (names or apps or selection.tenants) and header.tables[piece.table].name == DOCUMENTS:
-            catalogue.add((row.key, row.value) for row in (piece.rows if isinstance(piece, Rows) else [piece.row]))
-            for app in apps:
-                app.add(header.tables[piece.table], piece, pauses_all=selection.pauses_tasks)
+        catalogue.add((row.key, row.value) for row in (piece.rows if isinstance(piece, Rows) else [piece.row]))
+        if apps:
+            found.tasks.add(piece)
+        for app in apps:
+            app.add(header.tables[piece.table], piece, pauses_all=selection.pauses_tasks)
     for name in selection.collections:
         tenant_spellings.require_one_tenant(name, lambda app, tenant: tenant in catalogue.tenants_of(app))
     collections = {new: catalogue.find(old) for new, old in names.items()}
@@ -146,7 +140,8 @@ def check(archive: Archive, selection: Selection, report: Report, *, users: bool
     access = header.access if users else ArchivedAccess()
     quotas = selection.quotas_of(header)
     chosen = _single_tenants(selection, catalogue) + [tenant for app in apps for tenant in app.tenants]
-    running = {name for name in tasks.running_apps if not apps or name in selection.apps}
+    running = {name for name in found.tasks.running_apps if not apps or name in selection.apps}
+    sizes, clocks, ids, pauses = found.sizes, found.clocks, found.ids, found.pauses
     return Checked(
         header, tables, collections, quotas, access, sizes, archive.name, clocks, apps, ids, pauses, chosen, running
     )
@@ -160,9 +155,8 @@ def _single_tenants(selection: Selection, catalogue: SavedCatalogue) -> list[Cho
     ]
 
 
-def _needs_rows(table: ArchivedTable) -> bool:
-    """Whether a table can have queues or collections, which `check` must find."""
-    return table.name == DOCUMENTS or table.delimiter == DELIMITER
+def _skimmed(archive: Archive) -> tuple[Header, Iterator[Content | PieceSize]]:
+    return archive.skim(has_findings) if isinstance(archive, FileArchive | PartedArchive) else archive.read()
 
 
 class Restore:
@@ -177,10 +171,19 @@ class Restore:
 
     `replaced` names the tables, apps, tenants and collections that will lose their rows. `skipped` names the tables
     whose saved quotas will not be set. Without an `ageing`, each row gets the TTL that the backup has.
+
+    With `shared`, several processes can write, and the restore continues an interrupted one with the same arguments.
     """
 
     def __init__(
-        self, client: zkv.Client, checked: Checked, timeout_s: float, *, replace: bool, ageing: Ageing | None = None
+        self,
+        client: zkv.Client,
+        checked: Checked,
+        timeout_s: float,
+        *,
+        replace: bool,
+        ageing: Ageing | None = None,
+        shared: Shared | None = None,
     ) -> None:
         self.ageing = ageing or Ageing()
         self._client, self._checked, self._timeout_s, self._replace = client, checked, timeout_s, replace
@@ -189,6 +192,9 @@ class Restore:
         existing = {info.name for info in shard_map.tables}
         present = [table for table in checked.tables.values() if table.name in existing]
         self._usable = {table.name for table in present if not replace and self._is_usable(table)}
+        self._shared, self._journal = shared, self._journal_of(shared, is_aged=ageing is not None)
+        if is_continued_in_place := self._continues_in_place():
+            self._usable = {table.name for table in present}
         self._dropped = [table.name for table in present if table.name not in self._usable]
         if self._dropped and not replace:
             what = f"the cluster has tables of the backup already: {', '.join(self._dropped)}"
@@ -196,7 +202,8 @@ class Restore:
         self._collections = CollectionWriter(client, checked.collections)
         self._apps = AppWriter(client, checked.apps)
         self._tenants = TenantWriter(client, checked.tenants)
-        self._results = RestoredResults(client)
+        self._written = Written()
+        self._results = RestoredResults(client, self._written.results)
         self._queues = RestoredQueues(client)
         self._quotas = restorable_quotas(client, checked.quotas, {table.name for table in checked.tables.values()})
         self.replaced = [
@@ -208,14 +215,37 @@ class Restore:
         require_nodes(client, [one for one in checked.tables.values() if one.name not in self._usable], timeout_s)
         self.skipped = [quota.name for quota in checked.quotas if quota not in self._quotas]
         self._has_written = False
-        self._large: list[ArchivedRow] = []  # the rows of documents that wait for their pieces
         self._sizes = {table: checked.sizes[table.name] for table in checked.tables.values()}
         self._staged: StagedTables | None = None
         self._leftovers: list[str] = []  # staged by earlier restores
         self._has_restored_users = False
         self._require_no_obstacles()
-        if replace and checked.tables:
-            self._choose_way(StagedTables(client, list(self._sizes), timeout_s))
+        if replace and checked.tables and not is_continued_in_place:
+            self._choose_way(StagedTables(client, list(self._sizes), timeout_s, self._journal.restore))
+
+    def _journal_of(self, shared: Shared | None, *, is_aged: bool) -> Journal:
+        if shared is None:
+            return Journal(self._client, None, self._timeout_s)
+        shares, checked = shared.sharing.shares, self._checked
+        subject = shares.identity, shares.sizes, checked.tables, sorted(checked.pauses), self._replace, is_aged
+        return Journal(self._client, subject, self._timeout_s)
+
+    def _continues_in_place(self) -> bool:
+        """Whether an earlier attempt has written into the present tables, and nobody has emptied them since."""
+        if self._journal.plan is None or self._journal.plan.is_staged:
+            return False
+        if all(map(self._is_usable, self._checked.tables.values())):
+            self._journal.ignore_earlier()
+        return self._journal.plan is not None
+
+    @property
+    def is_staged(self) -> bool:
+        """Whether the rows go to staged tables."""
+        return self._staged is not None
+
+    def count_done(self) -> int:
+        """Return the number of shares that earlier attempts have written."""
+        return len(self._journal.recorded(EARLY))
 
     def _require_no_obstacles(self) -> None:
         client, sizes = self._client, self._checked.sizes
@@ -242,6 +272,7 @@ class Restore:
         if not why:
             self._staged = staged
             return
+        self._journal.ignore_earlier()
         self._usable = {table.name for table in self._sizes if table.name in self._dropped and self._is_usable(table)}
         if names := ", ".join([name for name in self._dropped if name not in self._usable]):
             advice += f", or give up the old rows: run `zkv table drop` for {names}, and repeat the command"
@@ -258,8 +289,8 @@ class Restore:
             self._has_restored_users = True
 
     def running(self) -> AbstractContextManager[None]:
-        """Keep the staged tables during the block, and drop them if it ends before their switch."""
-        return nullcontext() if self._staged is None else self._staged.kept()
+        """Keep the staged tables during the block, and drop them if it ends before their switch, for good."""
+        return nullcontext() if self._staged is None else self._staged.kept(lambda: self._journal.is_open)
 
     def prepare_tables(self) -> None:
         """Create the tables for the restored rows, with versions above all versions of the saved cluster."""
@@ -271,31 +302,46 @@ class Restore:
             raise_versions(self._client, DOCUMENTS, floor, self._timeout_s)
         for tenant in self._checked.tenants[:1]:  # creates the table if it is missing
             documents.run(self._client.ask, AppStart(tenant.app, self._timeout_s, now_ms, machine.random).steps())
-        if self._staged is None:
-            self._prepare_in_place(floor)
-            return
-        require_writable(self._client, self._checked.collections)
-        require_rights(self._client, self._quotas, self._staged.names)
+        if self._staged is not None:
+            require_writable(self._client, self._checked.collections)
+            require_rights(self._client, self._quotas, self._staged.names)
         with self.begun():
-            self._staged.create(floor)  # the coordinator then drops the leftovers
-            obstacles.await_disk_space(self._client, self._sizes, self._timeout_s)
+            if others := {one.restore for one in map(staged_name, self._leftovers) if one} - {self._journal.restore}:
+                drop_journals(self._client, others)
+            if self._journal.plan is not None:
+                self._continue(self._journal.plan, floor)
+            elif self._staged is None:
+                self._prepare_in_place(floor)
+            else:
+                self._staged.create(floor)  # the coordinator then drops the leftovers
+                obstacles.await_disk_space(self._client, self._sizes, self._timeout_s)
+            names = self._checked.sizes if self._staged is None else self._staged.names.values()
+            self._journal.begin(names, self._queues.changes, is_staged=self.is_staged)
+
+    def _continue(self, plan: Plan, floor: int) -> None:
+        if self._staged is None:
+            self._has_written = True
+            self._queues.continue_with(plan.queues, self._checked.clocks)
+        else:
+            self._staged.continue_with({name: table for name, (table, _) in plan.tables.items()})
+        for name in plan.tables:  # the saved cluster can have gone on meanwhile
+            raise_versions(self._client, name, floor, self._timeout_s)
 
     def _prepare_in_place(self, floor: int) -> None:
         """Create the missing tables, lift the limits of the quotas to be restored, and write the clocks of queues."""
-        with self.begun():
-            for name in self._leftovers:
-                with suppress(NoSuchTable):
-                    self._client.drop_table(name, timeout_s=self._timeout_s)
-            for table in self._checked.tables.values():
-                if table.name not in self._usable:
-                    self._create(table)
-            restore_quotas(self._client, self._quotas, with_limits=False)
-            for table in self._checked.tables.values():
-                self._start_queue_clocks(table)
-                raise_versions(self._client, table.name, floor, self._timeout_s)
-                self._queues.note_early_jobs(table)
-            if self._checked.ids:
-                self._reserve_ids()
+        for name in self._leftovers:
+            with suppress(NoSuchTable):
+                self._client.drop_table(name, timeout_s=self._timeout_s)
+        for table in self._checked.tables.values():
+            if table.name not in self._usable:
+                self._create(table)
+        restore_quotas(self._client, self._quotas, with_limits=False)
+        for table in self._checked.tables.values():
+            self._start_queue_clocks(table)
+            raise_versions(self._client, table.name, floor, self._timeout_s)
+            self._queues.note_early_jobs(table)
+        if self._checked.ids:
+            self._reserve_ids()
 
     def _reserve_ids(self) -> None:
         self._has_written = with_users = True
@@ -303,30 +349,28 @@ class Restore:
             with_users = has_users(self._client)
         documents.run(self._client.ask, reserve_ids(self._checked.ids, has_users=with_users))
 
+    def row_writer(self, driver: CallbackClient, is_interrupted: Callable[[], bool]) -> RowWriter:
+        """Return a writer for `write`, which raises TakenOver if another attempt continues this restore."""
+        return guarded_writer(driver, self._journal.confirm, is_interrupted)
+
     def write(self, archive: Archive, writer: RowWriter, report: Report) -> int:
         """Write the selected rows of the backup, and return their number. `report` gets the number so far.
 
         This then completes the restore. A failed write raises its ZkvError. After an interruption, this returns the
         number of rows read so far, and leaves the restore incomplete.
         """
-        rows, order = 0, PageOrder()
-        last: list[SavedRow] = []
         self._has_written = True
         writer.staged_names = {} if self._staged is None else self._staged.names
         writer.whole_tables = {table.name for table in self._checked.tables.values()}
         self._pause(writer, self._checked.pauses)
         with self._collections.temporary(), self._tenants.loading():
-            for table, piece in self._selected(archive, writer):
-                self._write_piece(writer, table, order.split(table.name, piece)[0], last)
-                rows += rows_in(piece)
-                report(rows)
-            writer.finish()
-            self._write_all(writer, DOCUMENTS, self._large)
-            if order.has_late and not writer.stops:
-                self._write_late(archive, writer, order.owners)
+            last = self._write_before_catalogue(archive, writer, report)
+            rows = self._written.rows
+            if not writer.stops:
+                self._journal.close()
             if self._staged is not None and not writer.stops:
                 catalogue = [ArchivedRow(key, value, 0, ttl_ms) for key, value, ttl_ms in rows_to_restore(last)]
-                self._write_all(writer, DOCUMENTS, catalogue)
+                write_all(writer, DOCUMENTS, catalogue)
             if self._replace and not writer.stops:
                 self._apps.clear(self._checked.collections, self._renew)
             rows += self._write_apps(archive, writer, results=True)
@@ -336,6 +380,27 @@ class Restore:
         if not writer.stops:
             self._complete()
         return rows + self._tenants.job_rows - self.ageing.ended
+
+    def _write_before_catalogue(self, archive: Archive, writer: RowWriter, report: Report) -> list[SavedRow]:
+        """Run the first three steps of `piece_writer`, and return the rows of the last one."""
+        checked, written, pieces, shared = self._checked, self._written, self._piece_writer(writer), None
+        tables = {table.name: table for table in [*checked.header.tables, *checked.tables.values()]}
+        if self._shared is None:
+            for table, piece in self._selected(archive, writer):
+                pieces.write_early(table, piece)
+                report(written.rows)
+        else:
+            load = Load(checked.tables, self._queues.changes, self.ageing)
+            shared = SharedWriting(self._shared, self._journal, load, writer)
+            shared.write_early(written, report)
+        pieces.write_second(tables)
+        if written.has_late and not writer.stops:
+            self._write_late(archive, writer) if shared is None else shared.write_late(written)
+        self.ageing.ended += written.ended
+        return pieces.catalogue(tables)
+
+    def _piece_writer(self, writer: RowWriter) -> PieceWriter:
+        return PieceWriter(writer, self._queues.changes, self.ageing, self._written)
 
     @property
     def held_tenants(self) -> list[Tenant]:
@@ -356,17 +421,17 @@ class Restore:
             self._pause(writer, app.pauses)
             self._queues.start_clocks(DOCUMENTS, app.clocks)
             self._queues.note_early_jobs(table, app_prefix(app.name))
-        rows = 0
+        rows, pieces = 0, self._piece_writer(writer)
         for piece in self._pieces(archive, writer):
             for moved in [app.moved(piece, results=results) for app in apps if piece.table == place]:
-                self._write_piece(writer, table, moved, [])
+                pieces.write(table, moved)
                 rows += rows_in(moved)
         writer.finish()
         return rows
 
     def _pause(self, writer: RowWriter, keys: set[bytes]) -> None:
         if keys:
-            self._write_all(writer, DOCUMENTS, [ArchivedRow(key, PAUSED, 0, 0) for key in sorted(keys)])
+            write_all(writer, DOCUMENTS, [ArchivedRow(key, PAUSED, 0, 0) for key in sorted(keys)])
 
     def _show(self, catalogue: list[SavedRow]) -> None:
         """Show the written tables and collections to clients, and delete the cached results that this outdates."""
@@ -412,6 +477,9 @@ class Restore:
             state = self._staged_state(self._staged)
         if self._checked.apps:
             state += "; the apps can lack collections and jobs"
+        if self._journal.is_open:
+            repeat = f"for a day, the same command with the backup {self._checked.source} continues the restore"
+            return f"{state}; {repeat}, and `zkv table drop {self._journal.name}` gives that up"
         return f"{state}; the same command with --replace and the backup {self._checked.source} completes the restore"
 
     def _staged_state(self, staged: StagedTables) -> str:
@@ -449,41 +517,12 @@ class Restore:
                     yield saved, self._tenants.moved(piece)
                     self._tenants.write_jobs(piece, partial(self.ageing.piece, saved))
 
-    def _write_all(self, writer: RowWriter, table: str, rows: list[ArchivedRow]) -> None:
-        for start in range(0, len(rows), _ROWS_AT_A_TIME):
-            writer.write(table, rows[start : start + _ROWS_AT_A_TIME])
-        writer.finish()
-
-    def _write_late(self, archive: Archive, writer: RowWriter, owners: Mapping[str, list[ArchivedRow]]) -> None:
-        for name, rows in owners.items():
-            self._write_all(writer, name, rows)
-        order = PageOrder()
+    def _write_late(self, archive: Archive, writer: RowWriter) -> None:
+        pieces = self._piece_writer(writer)
         for piece in self._pieces(archive, writer):
             if (table := self._checked.tables.get(piece.table)) is not None:
-                self._write_piece(writer, table, order.split(table.name, piece)[1], [])
+                pieces.write_late(table, piece)
         writer.finish()
-
-    def _write_piece(self, writer: RowWriter, table: ArchivedTable, piece: Content, last: list[SavedRow]) -> None:
-        """Write a piece, except for the rows that must come later.
-
-        The rows of the catalogue of documents are added to `last`. The rows of large documents are added to `_large`,
-        because the pieces of their values must be stored first. Rows that describe gateways are not restored.
-        """
-        piece = self.ageing.piece(table, piece)  # after `PageOrder`, which must divide each read in the same way
-        if table.name == DOCUMENTS and DOCUMENTS not in writer.staged_names:
-            self._results.add(piece)
-        if isinstance(piece, LargePart):
-            writer.write_part(table.name, piece)
-        elif table.name not in (DOCUMENTS, gateways.TABLE):
-            writer.write(table.name, self._queues.adjusted(table.name, list(piece.rows)))
-        else:
-            kept = {row.key: row for row in piece.rows if table.delimiter and is_restored_last(table.name, row.key)}
-            last += [SavedRow(row.key, row.value, row.ttl_ms) for row in kept.values()]
-            large = {row.key: row for row in piece.rows if follows_pieces(table.name, row.key, row.value)}
-            self._large += large.values()
-            kept |= large
-            rows = [row for row in piece.rows if row.key not in kept and not describes_gateway(table, row)]
-            writer.write(table.name, self._queues.adjusted(table.name, rows))
 
     @contextmanager
     def begun(self) -> Iterator[None]:
@@ -493,8 +532,12 @@ class Restore:
         """
         try:
             yield
+        except TakenOver:
+            raise
         except ZkvError as error:
             staged = self._staged
+            if staged is not None and type(error) in _STAGING_HINTS:  # the tables fill the disks, or are gone
+                self._journal.abandon()
             if staged is None or (self._checked.apps and self._has_written):
                 stated = error.with_effect("unknown" if self._has_written else error.effect)
             else:

@@ -22,6 +22,11 @@ class SavedTasks:
                 pause = pause_key_of(row.key)
                 (self._paused if row.key == pause else self._with_work).add(pause)
 
+    def merge(self, other: "SavedTasks") -> None:
+        """Add what another instance has noted."""
+        self._with_work |= other._with_work
+        self._paused |= other._paused
+
     @property
     def running_apps(self) -> set[str]:
         """The apps that have a job or a schedule in a queue that is not paused."""

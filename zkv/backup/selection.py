@@ -46,6 +46,11 @@ class Selection(NamedTuple):
         names = (*self.tables, *self.collections, *self.apps, *[tenant_in(one)[1] for one in self.tenants])
         return self.new_name not in (None, *names)
 
+    @property
+    def has_only_tables(self) -> bool:
+        """Whether no single collection, app or tenant is selected."""
+        return not (self.collections or self.apps or self.tenants)
+
     def check(self) -> None:
         """Raise InvalidRequest if the options contradict each other, or if the new name of a table is not allowed."""
         parts = [*self.collections, *self.apps, *self.tenants]

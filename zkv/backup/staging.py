@@ -2,7 +2,7 @@
 
 import threading
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from secrets import randbits
 from typing import Final
@@ -30,12 +30,14 @@ class StagedTables:
     """Creates, switches or discards the staged tables for `tables`, of which there is at least one.
 
     `names` has the name of each staged table by its final name. `may_have_switched` is False as long as the present
-    tables are certain to stay.
+    tables are certain to stay. `restore` is the id in these names, and by default random.
     """
 
-    def __init__(self, client: zkv.Client, tables: Sequence[ArchivedTable], timeout_s: float) -> None:
+    def __init__(
+        self, client: zkv.Client, tables: Sequence[ArchivedTable], timeout_s: float, restore: int | None = None
+    ) -> None:
         self._client, self._tables, self._timeout_s = client, tables, timeout_s
-        restore = randbits(32)
+        restore = randbits(32) if restore is None else restore
         self.names = {table.name: Staged(restore, table.name).name for table in tables}
         self.may_have_switched = False
         self.has_switched = False
@@ -58,15 +60,18 @@ class StagedTables:
         return [one.name for one in found if one.target in self.names and not one.is_complete]
 
     @contextmanager
-    def kept(self) -> Iterator[None]:
-        """Renew the lease during the block, which can wait long for its file. Without a switch, drop the tables."""
+    def kept(self, stay: Callable[[], bool]) -> Iterator[None]:
+        """Renew the lease during the block, which can wait long for its file.
+
+        Without a switch, drop the tables at its end, unless they must `stay` for another attempt.
+        """
         ended = threading.Event()
         threading.Thread(target=self._keep, args=(ended,), name="zkv-restore", daemon=True).start()
         try:
             yield
         finally:
             ended.set()
-            if not self.may_have_switched:
+            if not self.may_have_switched and not stay():
                 self._discard()
 
     def create(self, floor: int) -> None:
@@ -78,6 +83,10 @@ class StagedTables:
             self._ids[name] = next(
                 (one.table for one in self._client.shard_map().tables if one.name == name), TableId(0)
             )
+
+    def continue_with(self, ids: dict[str, TableId]) -> None:
+        """Use the tables that an earlier attempt has created, in place of `create`."""
+        self._ids = ids
 
     def switch(self, without_quota: Iterable[str]) -> None:
         """Replace the present tables, and remove the quotas of those in `without_quota`. Raises ZkvError."""

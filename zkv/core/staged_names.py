@@ -3,12 +3,15 @@
 zkv-load-RESTORE.NAME   is being loaded, and is dropped if its restore ends early
 zkv-next-RESTORE.NAME   is complete, and gets the name NAME once the present table of that name is dropped
 
+A NAME that begins with JOURNAL is that of no table. Such a staged table records the progress of its restore.
+
 The whole state of a switch is in these names. So older clients can read the map, and a recovered map has that state.
 """
 
 import re
 from typing import Final, NamedTuple
 
+JOURNAL: Final = "zkv-journal-"
 _PREFIX: Final = "zkv-"
 _NAME: Final = re.compile(r"zkv-(load|next)-([0-9a-f]{8})\.(.+)", re.DOTALL)
 
@@ -19,6 +22,11 @@ class Staged(NamedTuple):
     restore: int
     target: str
     is_complete: bool = False
+
+    @property
+    def is_journal(self) -> bool:
+        """Whether the table has the progress of a restore that can be continued."""
+        return self.target.startswith(JOURNAL)
 
     @property
     def name(self) -> str:

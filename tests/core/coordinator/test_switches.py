@@ -15,7 +15,7 @@ from zkv.core.protocol.quotas import SetQuota
 from zkv.core.protocol.staging import RenewStaging, StageTable, SwitchTables
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shard.transactions.records import Participant
-from zkv.core.staged_names import Staged
+from zkv.core.staged_names import JOURNAL, Staged
 from zkv.ids import TableId
 
 pytestmark = pytest.mark.rule(76)
@@ -115,6 +115,21 @@ def test_tables_of_a_silent_restore_are_dropped(cluster: FakeCluster) -> None:
     assert tables(cluster) == before | switch.tables
     cluster.run_until(lambda: tables(cluster) == before)
     assert_refused(cluster, switch)
+
+
+@pytest.mark.parametrize("is_given_up", [False, True])
+def test_journal_keeps_the_tables_of_its_restore_for_longer(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, is_given_up: bool
+) -> None:
+    monkeypatch.setattr(switches, "JOURNAL_LEASE_MS", 3 * LEASE_MS)
+    before, switch, journal = tables(cluster), stage(cluster), Staged(1, f"{JOURNAL}0").name
+    succeed(cluster, StageTable(0, 1, journal, RANGE, 3, 0, (), 0))
+    cluster.run(3 * LEASE_MS // 2)
+    assert tables(cluster).keys() == {*before, *switch.tables, journal}
+    if is_given_up:
+        succeed(cluster, m.DropTable(0, journal))
+    cluster.run(LEASE_MS // 2 if is_given_up else 2 * LEASE_MS)
+    assert tables(cluster) == before
 
 
 def test_recovered_map_keeps_tables_whose_switch_it_may_lack(cluster: FakeCluster) -> None:

@@ -4,16 +4,17 @@ The files are read backwards, from the point's own segment to the full backup. S
 is the valid one. If a segment has all rows of a shard, the older files count no more for that shard's range.
 """
 
+import itertools
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import BinaryIO, Protocol
+from typing import BinaryIO, Protocol, cast
 
 from msgspec.structs import replace
 
 from zkv.backup.encryption import WrongKey
 from zkv.backup.format import ArchivedRow, Content, Header, LargePart, Rows
-from zkv.backup.parts import Reading, read_backup
+from zkv.backup.parts import Head, Reading, head_in, read_backup
 from zkv.backup.points.ages import Ages
 from zkv.backup.points.segment import Point, read_segment
 from zkv.backup.points.timeline import NO_PARENT, PointName
@@ -72,12 +73,58 @@ def read_point(reading: Reading, chain: Sequence[PointName], seen: KeySet) -> tu
 
     `chain` is the result of `Timeline.chain`, and `seen` must be empty. Each key comes at most once.
     """
-    point, header = checked_segment(reading, chain[0])
-    tables = {
-        table: _Table(table, place, header.tables[place].partitioner, seen)
-        for place, (table, _) in enumerate(point.tables)
-    }
-    return header, _contents(reading, chain, tables)
+    reader = PointReader(reading, chain[0], seen)
+    return reader.header, itertools.chain(*map(reader.segment, chain), reader.base())
+
+
+def head_of(reading: Reading, base: str) -> Head | None:
+    """Return the head of a point's full backup, or None if that is a single file."""
+    with _opened(reading, base) as file:
+        return head_in(file, base)
+
+
+class PointReader:
+    """Yields the valid rows of the point `name`, file by file. Raises InvalidRequest or OSError.
+
+    The caller exhausts `segment` for each point of the chain, the newest first. It then reads `base`, or any parts.
+    """
+
+    def __init__(self, reading: Reading, name: PointName, seen: KeySet) -> None:
+        self._reading = reading
+        self._last = point, self.header = checked_segment(reading, name)  # of the segment that was read last
+        self._tables = {
+            table: _Table(table, place, self.header.tables[place].partitioner, seen)
+            for place, (table, _) in enumerate(point.tables)
+        }
+
+    def segment(self, name: PointName) -> Iterator[Content]:
+        """Yield the rows of the next segment."""
+        with _opened(self._reading, name.file) as file:
+            point, header, contents = read_segment(file, name)
+            self._last = point, header
+            known = [(self._tables[table], shards) for table, shards in point.tables if table in self._tables]
+            for table, shards in known:
+                table.ages.visit(name, shards)
+            yield from _counting(point, contents, self._tables)
+        for table, shards in () if name.parent == NO_PARENT else known:  # the full backup has the first one's rows
+            table.hide(shards)
+
+    def base(self) -> Iterator[Content]:
+        """Yield the rows of the whole full backup."""
+        name = self._last[0].name.base
+        with _opened(self._reading, name) as file:
+            yield from self._of_base(*read_backup(file, name, self._reading))
+
+    def part(self, head: Head, number: int) -> Iterator[Content]:
+        """Yield the rows of one part of the full backup."""
+        pieces = head.skim_part(number, self._reading, lambda table: True)
+        return self._of_base(head.header, cast(Iterator[Content], pieces))
+
+    def _of_base(self, header: Header, contents: Iterator[Content]) -> Iterator[Content]:
+        point, first = self._last
+        assert point.name.parent == NO_PARENT
+        check_base(header, first)
+        return _counting(point, contents, self._tables)
 
 
 class _Table:
@@ -140,23 +187,6 @@ class _Table:
         key = partition_key(self._partitioner, user_key)
         place = bisect_right(self._starts, key) - 1
         return place >= 0 and (not self._hidden[place].end or key < self._hidden[place].end)
-
-
-def _contents(reading: Reading, chain: Sequence[PointName], tables: dict[TableId, _Table]) -> Iterator[Content]:
-    for name in chain:
-        with _opened(reading, name.file) as file:
-            point, header, contents = read_segment(file, name)
-            known = [(tables[table], shards) for table, shards in point.tables if table in tables]
-            for table, shards in known:
-                table.ages.visit(name, shards)
-            yield from _counting(point, contents, tables)
-        if name.parent == NO_PARENT:
-            with _opened(reading, name.base) as file:
-                base, contents = read_backup(file, name.base, reading)
-                check_base(base, header)
-                yield from _counting(point, contents, tables)
-        for table, shards in known:
-            table.hide(shards)
 
 
 def _counting(point: Point, contents: Iterator[Content], tables: dict[TableId, _Table]) -> Iterator[Content]:

@@ -3,7 +3,7 @@
 import errno
 import sqlite3
 from collections.abc import Container, Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from hashlib import blake2b
 from typing import Final
 
@@ -59,24 +59,25 @@ class PointArchive:
     """Presents one point of a continuous backup as an Archive, so that it is restored like a full backup.
 
     It takes the last point at or before `time_ms`, or the latest point if `time_ms` is None. Raises InvalidRequest if
-    no point covers that time, or OSError. The logs of the `ignored` backups do not count.
+    no point covers that time, or OSError. The logs of the `ignored` backups do not count. `chain` is that of the
+    point, and `sizes` has the size of each file but the parts.
     """
 
     def __init__(self, location: Location, time_ms: int | None, ignored: Container[str] = ()) -> None:
-        sizes = sizes_in(location, "", ignored)
+        self.sizes = sizes = sizes_in(location, "", ignored)
         timeline = Timeline(sizes)
         self.point: PointName = timeline.choose(time_ms)
-        self._chain = timeline.chain(self.point)
+        self.chain = timeline.chain(self.point)
         self.name = f"{location.address()} at {shown_time(self.point.time_ms)}"
-        files = [self.point.file, *[one.file for one in self._chain], self.point.base]  # in the order of `read_point`
+        files = [self.point.file, *[one.file for one in self.chain], self.point.base]  # in the order of `read_point`
         self.size = sum([sizes[name] for name in files]) + sum(location.sizes(parts_prefix(self.point.base)).values())
-        self._location = location
+        self.location = location
         self._reads = CountedReads(location)
 
     def read(self) -> tuple[Header, Iterator[Content]]:
         """Read the point from its beginning, and return its header and an iterator over its rows."""
-        self._reads, seen = CountedReads(self._location), _ChangedKeys()
-        header, contents = read_point(self._reads.reading, self._chain, seen)
+        self._reads, seen = CountedReads(self.location), ChangedKeys()
+        header, contents = read_point(self._reads.reading, self.chain, seen)
         return header, seen.closed_after(contents)
 
     def tell(self) -> int:
@@ -84,7 +85,7 @@ class PointArchive:
         return self._reads.tell()
 
 
-class _ChangedKeys:
+class ChangedKeys:
     """A KeySet with bounded memory.
 
     It keeps digests of the keys, and moves them to a temporary file when they are many.
@@ -113,10 +114,15 @@ class _ChangedKeys:
         self._recent.clear()
 
     def closed_after(self, contents: Iterator[Content]) -> Iterator[Content]:
-        """Yield the contents, and delete the temporary file afterwards. A failure of that file raises OSError."""
+        """Yield the contents, and delete the temporary file afterwards."""
+        with self.failures(), closing(self):
+            yield from contents
+
+    @contextmanager
+    def failures(self) -> Iterator[None]:
+        """Raise a failure of the temporary file in the block as an OSError."""
         try:
-            with closing(self):
-                yield from contents
+            yield
         except sqlite3.Error as error:
             raise OSError(errno.EIO, str(error), "the list of changed keys in TMPDIR") from error
 

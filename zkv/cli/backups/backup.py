@@ -74,14 +74,11 @@ def backup(
     Example: zkv backup acme.zkv --tenant billing/acme
     """
     policy, chosen = b.policy_of(keep, keep_for), sorted(set(table or ()))
-    if (processes or 1) > 1 and (path == "-" or not is_location(path)):
-        advice = "give a directory or s3://BUCKET/PREFIX/, or leave out --processes"
-        raise InvalidRequest("one process writes a single file or a pipe", advice=advice)
     if tenant:
         if len(set(tenant)) > 1:  # `zkv restore` takes several, so the last one must not override the others
             raise InvalidRequest("a backup with --tenant holds one tenant", advice="run the command for each")
-        if chosen or users or policy is not None or adopt:
-            what = "--tenant excludes --table, --users, --keep, --keep-for and --adopt"
+        if chosen or users or policy is not None or adopt or (processes or 1) > 1:
+            what = "--tenant excludes --table, --users, --keep, --keep-for, --adopt and --processes"
             raise InvalidRequest(what, advice="leave them out")
         one = Tenant(*tenant_in(tenant[0]))
         _backup_tenant(path, one, load_keys(encryption_key), address, timeout, as_json=as_json)
@@ -92,7 +89,7 @@ def backup(
             job.enter_context(reporting_failure(address, JOB_FAILED))
         keys = load_keys(encryption_key)
         location, name = (None, path) if path == "-" else locate(path, keys)
-        _check_options(name, policy, chosen, adopt=adopt)
+        _check_options(name, policy, chosen, processes or 1, adopt=adopt)
         created_s, label = int(time.time()), None
         client = job.enter_context(o.connected(address, timeout))
         access = archived_access(client) if (not chosen if users is None else users) else ArchivedAccess()
@@ -148,7 +145,10 @@ def _backup_tenant(path: str, tenant: Tenant, keys: Keys, address: str, timeout_
         note(f"{b.summary(writer.rows, [], [], tenants=tenants)} saved{'' if location is None else f' to {path}'}")
 
 
-def _check_options(name: str, policy: Policy | None, chosen: Sequence[str], *, adopt: bool) -> None:
+def _check_options(name: str, policy: Policy | None, chosen: Sequence[str], processes: int, *, adopt: bool) -> None:
+    if processes > 1 and name:
+        advice = "give a directory or s3://BUCKET/PREFIX/, or leave out --processes"
+        raise InvalidRequest("one process writes a single file or a pipe", advice=advice)
     if policy is not None and name:
         advice = "give a directory, or s3://BUCKET/PREFIX/"
         raise InvalidRequest("--keep and --keep-for need a place for several backups", advice=advice)

@@ -3,10 +3,12 @@
 import signal
 import sys
 import time
+from functools import partial
 from typing import Annotated
 
 import typer
 
+import zkv
 from zkv.backup.archives import Archive
 from zkv.backup.encryption import load_keys
 from zkv.backup.interruptions import interrupted_when
@@ -16,9 +18,10 @@ from zkv.backup.origins import ageing_by_clock_of
 from zkv.backup.owners.duties import after_restore
 from zkv.backup.owners.marks import cluster_name
 from zkv.backup.restoring import Checked, Restore, check
-from zkv.backup.row_writer import RowWriter
 from zkv.backup.saved_tasks import require_own_cluster
 from zkv.backup.selection import Selection
+from zkv.backup.shared_writing import Shared
+from zkv.backup.shares import Sharing, sharing_of
 from zkv.backup.tuned_settings import restore_settings
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
@@ -30,8 +33,13 @@ from zkv.cli.render import is_terminal, note
 from zkv.client.callback_client import CallbackClient
 from zkv.client.loading import LoadingClient
 from zkv.core.formats.tenant_spellings import portable_in_tenant
-from zkv.errors import OutOfDiskSpace
+from zkv.errors import InvalidRequest, OutOfDiskSpace
 from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, tune_malloc
+
+_CollectionsOption = Annotated[
+    list[str] | None,
+    typer.Option("--collection", metavar="DATABASE.NAME", help="Only this collection; can be repeated."),
+]
 
 
 def restore(
@@ -39,10 +47,7 @@ def restore(
     to: ToOption = None,
     cluster: ClusterOption = None,
     table: b.TablesOption = None,
-    collection: Annotated[
-        list[str] | None,
-        typer.Option("--collection", metavar="DATABASE.NAME", help="Only this collection; can be repeated."),
-    ] = None,
+    collection: _CollectionsOption = None,
     app: Annotated[
         list[str] | None,
         typer.Option("--app", metavar="NAME", help="Only this app, with its jobs and tenants; can be repeated."),
@@ -72,6 +77,7 @@ def restore(
         bool, typer.Option("--dry-run", help="Check the backup and the cluster, show what would be replaced, and stop.")
     ] = False,
     settings: Annotated[bool, typer.Option("--settings", help="Also restore the settings of `zkv tune`.")] = False,
+    processes: b.ProcessesOption = None,
     yes: o.YesOption = False,
     users: b.UsersOption = None,
     encryption_key: b.KeyOption = None,
@@ -83,7 +89,8 @@ def restore(
 
     The whole backup is checked first. The cluster may serve other tables meanwhile. Tables that exist and have rows are
     refused without --replace, which asks on a terminal. It keeps the old rows until the new ones are complete. After an
-    interruption, repeat the command with --replace. A location with points after its last full backup needs --to.
+    interruption, the same command continues with the missing parts of a large backup; for others, add --replace.
+    A location with points after its last full backup needs --to.
     Another cluster's jobs and schedules need --run-tasks or --pause-tasks.
 
     Example: zkv restore monday.zkv
@@ -116,6 +123,7 @@ def restore(
             settings=settings,
             keeps_ttls=keep_ttls,
             is_dry=dry_run,
+            processes=processes,
         )
 
 
@@ -133,21 +141,32 @@ def restore_archive(
     settings: bool = False,
     keeps_ttls: bool = False,
     is_dry: bool = False,
+    processes: int | None = None,
 ) -> None:
     """Verify an open backup, restore its selected parts into the cluster at `address`, and print a summary.
 
     With `replace` but not `yes`, it asks on a terminal before it writes. If `users` is None, users and roles are
     restored only with the whole backup. After a complete restore, the cluster claims the location `adopted`.
     """
-    with progress("rows checked", archive, archive.size) as report:
-        checked = check(archive, selection, report, users=selection.is_all if users is None else users)
+    if (processes or 1) > 1 and not selection.has_only_tables:
+        raise InvalidRequest("one process restores collections, apps and tenants", advice="leave out --processes")
+    sharing = sharing_of(archive, processes) if selection.has_only_tables else None
+    position = sharing or archive
+    with progress("rows checked", position, position.size) as report:
+        checked = check(archive, selection, report, users=selection.is_all if users is None else users, sharing=sharing)
+    clients = partial(zkv.connect, address, timeout_s=timeout_s), partial(_further_driver, address, timeout_s)
+    shared = None if sharing is None else Shared(sharing, *clients)
     interruption = InterruptFlag()
     with LoadingClient(address, timeout_s, lambda: interruption.is_set) as client:
         cluster = cluster_name(client.shard_map().cluster)
         if not (selection.is_copy or selection.pauses_tasks or selection.runs_tasks):
             require_own_cluster(checked.running_apps, checked.header, client.shard_map().cluster)
         ageing = None if keeps_ttls or selection.is_copy else ageing_by_clock_of(client, checked.header)
-        job = Restore(client, checked, timeout_s, replace=replace, ageing=ageing)
+        job = Restore(client, checked, timeout_s, replace=replace, ageing=ageing, shared=shared)
+        if sharing is not None and (done := job.count_done()):
+            note(
+                f"an interrupted restore has written {done:,} of {len(sharing.shares.sizes):,} parts, which are skipped"
+            )
         for name in job.skipped:
             note(f"zkv: the quota of {name} is not restored: the table has rows, and is not in the backup")
         for saved in [one.collection for one in checked.all_collections]:
@@ -163,7 +182,7 @@ def restore_archive(
             note(f"settings restored: {tuned}" if tuned else "zkv: the backup has no tuned settings")
         job.restore_users()
         with job.running():
-            rows = _write(job, archive, address, timeout_s, interruption)
+            rows = _write(job, archive, position, address, timeout_s, interruption)
     note_held_jobs(checked, job.held_tenants)
     if adopted is not None:
         after_restore(adopted, cluster, note)
@@ -179,7 +198,22 @@ def _confirm(job: Restore, checked: Checked) -> None:
         typer.confirm(f"Replace {', and '.join(lost)} by the backup of {created}?", abort=True, err=True)
 
 
-def _write(job: Restore, archive: Archive, address: str, timeout_s: float, interruption: InterruptFlag) -> int:
+def _further_driver(address: str, timeout_s: float) -> CallbackClient:
+    """Connect a further process of a restore."""
+    tune_malloc(SERVER_MMAP_THRESHOLD_BYTES)
+    driver = CallbackClient(address, timeout_s=timeout_s)
+    driver.wait_for_space(bool)
+    return driver
+
+
+def _write(
+    job: Restore,
+    archive: Archive,
+    position: Archive | Sharing,
+    address: str,
+    timeout_s: float,
+    interruption: InterruptFlag,
+) -> int:
     """Create the tables of a restore, write their rows, and return the number of rows.
 
     After Ctrl-C or SIGTERM, it prints how to complete the restore and raises typer.Exit.
@@ -194,8 +228,8 @@ def _write(job: Restore, archive: Archive, address: str, timeout_s: float, inter
         with job.begun(), CallbackClient(address, timeout_s=timeout_s) as driver, interruption:
             driver.wait_for_space(is_interrupted)
             driver.ready()
-            with progress("rows restored", archive, archive.size) as report, interrupted_when(is_interrupted):
-                rows = job.write(archive, RowWriter(driver, is_interrupted), report)
+            with progress("rows restored", position, position.size) as report, interrupted_when(is_interrupted):
+                rows = job.write(archive, job.row_writer(driver, is_interrupted), report)
         if interruption.is_set:
             raise KeyboardInterrupt
     except (KeyboardInterrupt, OutOfDiskSpace) as error:

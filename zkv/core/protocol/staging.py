@@ -15,6 +15,8 @@ from zkv.ids import TableId
 # The tables of a restore that is silent for so long are dropped. If a silent restore continues later, its switch is
 # refused (rule 76).
 STAGING_LEASE_MS: Final = 300_000
+# This lease applies while the restore has a journal, so that its repetition can continue it (rule 122).
+JOURNAL_LEASE_MS: Final = 86_400_000
 
 _Version = Annotated[int, Meta(ge=0, le=2**62)]
 

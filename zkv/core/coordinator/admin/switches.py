@@ -17,7 +17,7 @@ from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
 from zkv.core.protocol.messages import AdminError, AdminOk
-from zkv.core.protocol.staging import STAGING_LEASE_MS, RenewStaging, SwitchTables
+from zkv.core.protocol.staging import JOURNAL_LEASE_MS, STAGING_LEASE_MS, RenewStaging, SwitchTables
 from zkv.core.raft.eras import era_of
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 from zkv.core.shardmap.copies import DAMAGE_ADVICE
@@ -39,6 +39,7 @@ class SwitchRequests(PendingRequests[RenewStaging | SwitchTables]):
         self._drops = drops
         self._reports = reports
         self._renewed_ms: dict[int, int] = {}  # by restore
+        self._with_journal: set[int] = set()  # restores
 
     def clear(self) -> None:
         """Forget when the restores were last renewed, because they renew at another leader from now on."""
@@ -46,7 +47,10 @@ class SwitchRequests(PendingRequests[RenewStaging | SwitchTables]):
 
     def has_expired(self, now_ms: int) -> bool:
         """Whether the lease of a restore has ended, so that `apply_to` must drop its tables."""
-        return any(now_ms - renewed_ms >= STAGING_LEASE_MS for renewed_ms in self._renewed_ms.values())
+        return any(now_ms - renewed_ms >= self._lease_ms(one) for one, renewed_ms in self._renewed_ms.items())
+
+    def _lease_ms(self, restore: int) -> int:
+        return JOURNAL_LEASE_MS if restore in self._with_journal else STAGING_LEASE_MS
 
     def apply_to(self, changeset: Changeset, now_ms: int) -> list[str]:
         """Drop abandoned tables, and begin or continue switches. Return the names whose quotas must be removed.
@@ -72,6 +76,7 @@ class SwitchRequests(PendingRequests[RenewStaging | SwitchTables]):
         """
         state = self._state
         before, self._renewed_ms = self._renewed_ms, {}
+        self._with_journal = {one.restore for one in state.map.staged.values() if one.is_journal}
         for table, one in state.map.staged.items():
             if one.is_complete or is_being_dropped(state, table):
                 continue
@@ -79,7 +84,7 @@ class SwitchRequests(PendingRequests[RenewStaging | SwitchTables]):
             if not is_from_before_recovery(table, state.counters.table):
                 renewed_ms = self._renewed_ms[one.restore] = before.get(one.restore, now_ms)
             is_overtaken = self._is_near(table, highest_first_version(state.map, one.target, besides=table))
-            if is_overtaken or now_ms - renewed_ms >= STAGING_LEASE_MS:
+            if is_overtaken or now_ms - renewed_ms >= self._lease_ms(one.restore):
                 changeset.close_table(table)
 
     def _is_near(self, table: TableId, version: int) -> bool:

@@ -1,0 +1,196 @@
+"""Records in the cluster which shares a large restore has written, so that its repetition skips them (rule 122).
+
+The *journal* is a staged table (rule 76), which is never switched. Its name has a digest of the backup and the options.
+While it exists, the coordinator keeps all tables of its restore for a day.
+
+The row `plan` says into which tables the shares go. Each attempt writes that row anew, and so takes the restore over.
+An attempt sends rows only while the row has its version, and deletes it before it shows the restored tables.
+"""
+
+import time
+from collections.abc import Callable, Container, Iterable
+from contextlib import suppress
+from hashlib import sha256
+from secrets import randbits
+from typing import Final, NamedTuple
+
+import msgspec
+
+import zkv
+from zkv.backup.obstacles import shards_of
+from zkv.backup.piece_writer import Written
+from zkv.backup.queues import QueueChanges
+from zkv.core.client import admin
+from zkv.core.client import operations as ops
+from zkv.core.client.operations import VersionedValue
+from zkv.core.raft.eras import era_of
+from zkv.core.shard.descriptor import ShardState
+from zkv.core.shardmap.messages import MapSnapshot
+from zkv.core.staged_names import JOURNAL, Staged, staged
+from zkv.errors import AccessDeniedError, ConditionFailed, NoSuchTable, NotPossible, ZkvError
+from zkv.ids import TableId
+
+CONFIRM_S = 1.0  # a process sends no rows for longer without reading the plan's version
+_PLAN: Final = b"plan"
+_DROP_S: Final = 5.0
+
+
+class TakenOver(NotPossible):
+    """The journal of a running restore is gone, or belongs to a later attempt."""
+
+    def __init__(self, what: str = "another restore has taken over, or the record of this one was dropped") -> None:
+        super().__init__(what, advice="let the other one end, or repeat the command", effect="unknown")
+
+
+class Plan(NamedTuple):
+    """`tables` has the id of each table that gets rows, and the number of its last recovery, by its present name."""
+
+    is_staged: bool
+    tables: dict[str, tuple[TableId, int]]
+    queues: QueueChanges
+
+
+class Turn(NamedTuple):
+    """The journal's table, and the version of the plan that one attempt has written."""
+
+    table: str
+    version: int
+
+    def guard(self, client: zkv.Client) -> Callable[[], None]:
+        """Return a cheap function that raises TakenOver, at most CONFIRM_S after this attempt has lost its turn."""
+        until_s = 0.0
+
+        def confirm() -> None:
+            nonlocal until_s
+            for _ in range(2):  # the process can have been suspended during the first read
+                if (now_s := time.monotonic()) < until_s:
+                    return
+                plan = _plan_row(client, self.table)
+                if plan is None or plan.version != self.version:
+                    raise TakenOver
+                until_s = now_s + CONFIRM_S
+
+        return confirm
+
+
+def _plan_row(client: zkv.Client, table: str) -> VersionedValue | None:
+    with suppress(NoSuchTable, AccessDeniedError):
+        return client.ask(ops.get_entry(_PLAN, table=table)).result()
+    return None
+
+
+class Journal:
+    """The journal of the restore that `subject` describes. The constructor only looks for that of an earlier attempt.
+
+    `plan` is the plan of that attempt, if all its tables are still there. `restore` is the id in the names of the
+    staged tables. `turn` is set from `begin` until `close`. Without a subject, or without the right to create the
+    table, nothing is recorded.
+    """
+
+    def __init__(self, client: zkv.Client, subject: object, timeout_s: float) -> None:
+        self._client, self._timeout_s = client, timeout_s
+        self._target = "" if subject is None else JOURNAL + sha256(msgspec.msgpack.encode(subject)).hexdigest()[:16]
+        self._guard: Callable[[], None] = lambda: None
+        self._version = 0  # of the plan that was found
+        self._quiet_at_s = 0.0  # from then on, an earlier attempt sends no more rows
+        self.restore = randbits(32)
+        self.plan: Plan | None = None
+        self.turn: Turn | None = None
+        if self._target:
+            self._find(client, client.shard_map())
+
+    def _find(self, client: zkv.Client, shard_map: MapSnapshot) -> None:
+        for one in filter(None, [staged(info.name) for info in shard_map.tables]):
+            row = _plan_row(client, one.name) if one.target == self._target and _ids(shard_map, [one.name]) else None
+            plan = None if row is None else msgspec.msgpack.decode(row.value, type=Plan)
+            if row is not None and plan is not None and plan.tables == _ids(shard_map, plan.tables):
+                self.restore, self.plan, self._version = one.restore, plan, row.version
+
+    @property
+    def name(self) -> str:
+        """The name of the journal's table."""
+        return Staged(self.restore, self._target).name
+
+    @property
+    def is_open(self) -> bool:
+        """Whether another attempt could continue this one, or has done so."""
+        return self.turn is not None or self.plan is not None
+
+    def confirm(self) -> None:
+        """Raise TakenOver as `Turn.guard` does."""
+        if self.turn is not None:
+            self._guard()
+
+    def ignore_earlier(self) -> None:
+        """Do not continue the earlier attempt. The coordinator drops its journal when the new one exists."""
+        self.restore, self.plan, self._version = randbits(32), None, 0
+
+    def begin(self, tables: Iterable[str], queues: QueueChanges, *, is_staged: bool) -> None:
+        """Take over the earlier attempt, or else record that the shares go into these tables. Raises ZkvError."""
+        client = self._client
+        if not self._target:
+            return
+        try:
+            if self.plan is None:
+                creation = admin.create_table(self._target, randbits(62), partitioner="range")
+                client.ask(admin.stage_table(creation, self.name, 0), timeout_s=self._timeout_s).result()
+            plan = self.plan or Plan(is_staged, _ids(client.shard_map(), tables), queues)
+            version = client.put(_PLAN, msgspec.msgpack.encode(plan), table=self.name, if_version=self._version)
+        except AccessDeniedError:
+            if self.plan is not None:
+                raise
+            self.abandon()
+            return
+        except ConditionFailed, NoSuchTable:
+            raise TakenOver from None
+        self.turn = Turn(self.name, version)
+        self._guard = self.turn.guard(client)
+        self._quiet_at_s = time.monotonic() + 2 * CONFIRM_S if self.plan else 0.0
+
+    def recorded(self, step: str) -> dict[int, Written]:
+        """Return the shares for which earlier attempts have completed this step."""
+        rows = self._client.scan(prefix=f"{step}/", table=self.name) if self.plan else ()
+        return {int(key.partition(b"/")[2]): msgspec.msgpack.decode(value, type=Written) for key, value in rows}
+
+    def record(self, step: str, number: int, written: Written) -> None:
+        """Record a step of a share. The caller has received the acknowledgements of all its rows."""
+        if self.turn is None:
+            return
+        self._client.ask(admin.renew_staging(self.name))  # the rows need no coordinator, so this does not wait
+        try:
+            self._client.put(f"{step}/{number}", msgspec.msgpack.encode(written), table=self.name)
+        except NoSuchTable:
+            raise TakenOver from None
+
+    def close(self) -> None:
+        """Make sure that no other attempt writes from now on, and drop the journal. Raises ZkvError."""
+        if self.turn is None:
+            return
+        time.sleep(max(0.0, self._quiet_at_s - time.monotonic()))
+        try:
+            self._client.delete(_PLAN, table=self.name, if_version=self.turn.version)
+        except ConditionFailed, NoSuchTable:
+            raise TakenOver from None
+        self.abandon()
+
+    def abandon(self) -> None:
+        """Drop the journal, so that the next attempt begins anew."""
+        self.turn = self.plan = None
+        if self._target:
+            drop_journals(self._client, [self.restore])
+
+
+def drop_journals(client: zkv.Client, restores: Container[int]) -> None:
+    """Drop the journals of these restores, whose other tables then expire. After a failure, they stay for a day."""
+    with suppress(ZkvError):
+        for one in filter(None, [staged(info.name) for info in client.shard_map().tables]):
+            if one.restore in restores and one.is_journal:
+                client.ask(admin.drop_table(one.name), timeout_s=_DROP_S).result()
+
+
+def _ids(shard_map: MapSnapshot, names: Iterable[str]) -> dict[str, tuple[TableId, int]]:
+    """Return `Plan.tables` for those of the tables that exist, and are not being dropped."""
+    shards = shards_of(shard_map, set(names))
+    dropping = {name for name, info in shards if info.state is ShardState.DROPPING}
+    shards.sort(key=lambda one: era_of(one[1].term))
+    return {name: (info.table, era_of(info.term)) for name, info in shards if name not in dropping}

@@ -37,10 +37,8 @@ def notes(count: int) -> list[dict[str, Any]]:
         return " ".join(draw.sample(text, len(text)))
 
     found = [{"_id": n, "state": "open" if draw.random() < 0.1 else "closed", "body": body()} for n in range(count)]
-    return [
-        one | {"at": _START + timedelta(minutes=at)}
-        for one, at in zip(found, draw.sample(range(count), count), strict=True)
-    ]
+    minutes = draw.sample(range(count), count)
+    return [one | {"at": _START + timedelta(minutes=at)} for one, at in zip(found, minutes, strict=True)]
 
 
 @filled

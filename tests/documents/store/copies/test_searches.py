@@ -11,22 +11,8 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.text.search import BY_SCORE
 
 COMMON = ["red", "ship", "the"]
-OTHERS = [
-    "shipping",
-    "Shop",
-    "not",
-    "e-mail",
-    "email",
-    "O'Brien",
-    "C#",
-    "c",
-    "3.2.1",
-    "1.2.3",
-    "🔥hot",
-    "Ｒｅｄ",
-    "café",
-]
-OTHERS += ["東京都庁", "京都", "ภาษาไทย", "किताब", "Привет", "مرحبا", "x" * 120]
+OTHERS = ["shipping", "Shop", "not", "e-mail", "email", "O'Brien", "C#", "c", "3.2.1", "1.2.3", "🔥hot", "\uff32ed"]
+OTHERS += ["café", "東京都庁", "京都", "ภาษาไทย", "किताब", "Привет", "مرحبا", "x" * 120]
 SORTS = [BY_SCORE] * 4 + [{"at": -1}, BY_SCORE | {"at": 1}, {"at": 1} | BY_SCORE]
 SEEDS = [0, *[pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 6)]]
 
@@ -74,7 +60,6 @@ def compare(ways, text, filter, sort, rng):
     assert pages[0] == expected or sort == {"at": -1}  # pages order the ties of a descending sort backwards
 
 
-@pytest.mark.rule(118)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_both_ways_rank_alike(seed, monkeypatch):
     rng = Random(seed)

@@ -23,15 +23,14 @@ class Definition(NamedTuple):
     """What a column has. `derive` gives the keys of each document of a page, at about `cost` for each.
 
     The page has its documents decoded, at least at the `paths`, where None stands for all. The function must depend on
-    nothing but them and the `name`, so it runs no code of a program. A document also costs as much as so many
-    `decodings` of it. A `kind` of column other than Column has its own results of `derive`.
+    nothing but them and the `name`, so it runs no code of a program. A `kind` of column other than Column
+    has its own results of `derive`, and a further cost by its size.
     """
 
     name: Hashable
     derive: Callable[[Page], Sequence[Any]]
     paths: Paths
     cost: int
-    decodings: int = 0
     kind: "type[Column] | None" = None
 
 

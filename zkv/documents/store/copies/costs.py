@@ -15,7 +15,8 @@ BEGIN: Final = 1_500  # the requests before a load
 LOADED_DOCUMENT: Final = 5
 BYTES: Final = 100  # so many bytes of documents cost 1 to load, and 1 to decode
 KEY: Final = 5  # of one document in an ordinary column
-TEXT_DECODINGS: Final = 12  # to find the words of a document costs as much as to decode it so often
+TEXT: Final = 20  # of one document in a column of words
+TEXT_BYTES: Final = 8  # so many bytes of that column cost 1 more
 HELP: Final = 5_000  # the most that a call spends on the columns that other queries have lacked
 STEP: Final = 10_000  # the most that a copy does for its load and columns while other calls wait
 

@@ -15,7 +15,7 @@ from zkv.documents.store.layout.stored_documents import Stored
 
 DOCUMENT_BYTES: Final = 320  # of memory for a document beside its BSON and its columns: its key, slot and objects
 _COLUMNS_MAX: Final = 256
-_COLUMN_SHARE: Final = 3  # the columns may take so many times the memory of the documents
+_COLUMN_SHARE: Final = 3  # the columns other than those of words may take so many times the memory of the documents
 _DECODED_BYTES: Final = 256 * 1024  # of the documents that are decoded at a time
 
 
@@ -67,7 +67,11 @@ class Table:
 
     def cost_of(self, definition: Definition) -> int:
         """Return what one document costs in a column, once it is decoded."""
-        return definition.cost + definition.decodings * self._decoding_cost
+        if definition.kind is None:
+            return definition.cost
+        done = self._done(definition)
+        size, count = (self.columns[definition.name].size, done) if done else (self.content_bytes, len(self.live))
+        return definition.cost + size // (costs.TEXT_BYTES * count + 1)
 
     def cost_to_build(self, definitions: Sequence[Definition]) -> int:
         """Return what it costs to complete these columns."""
@@ -83,7 +87,8 @@ class Table:
         columns = [self.columns.setdefault(one.name, (one.kind or Column)(one)) for one in definitions]
         for name in [name for name, column in self.columns.items() if column not in columns] if is_new else ():
             documents = self.content_bytes + DOCUMENT_BYTES * len(self.contents)
-            if len(self.columns) <= _COLUMNS_MAX and self.size <= (_COLUMN_SHARE + 1) * documents:
+            ordinary = sum([one.size for one in self.columns.values() if one.definition.kind is None])
+            if len(self.columns) <= _COLUMNS_MAX and ordinary <= _COLUMN_SHARE * documents:
                 break
             del self.columns[name]
         done = [len(column.of_slot) for column in columns]

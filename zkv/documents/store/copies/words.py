@@ -55,7 +55,7 @@ def of_text(index: Index, *, has_own_words: bool) -> Definition:
 
     fields, paths = TextFields(index.options), TEXT.paths(index._replace(fields=()))
     name = "text", encode(index.options), has_own_words
-    return Definition(name, derive, None if paths is None else frozenset(paths), 0, costs.TEXT_DECODINGS, WordColumn)
+    return Definition(name, derive, None if paths is None else frozenset(paths), costs.TEXT, WordColumn)
 
 
 class WordColumn(Column):

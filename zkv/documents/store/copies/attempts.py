@@ -15,7 +15,7 @@ from zkv.documents.store.copies import costs
 from zkv.documents.store.copies.answers import Answers
 from zkv.documents.store.copies.columns import Definition
 from zkv.documents.store.copies.copy import LARGE_DOCUMENT, Copy, all_answers
-from zkv.documents.store.copies.pool import Copies
+from zkv.documents.store.copies.pool import UNLIMITED, Copies
 from zkv.documents.store.copies.question import Declined, Question
 from zkv.documents.store.copies.table import DOCUMENT_BYTES
 from zkv.documents.store.layout import requests
@@ -29,6 +29,7 @@ from zkv.documents.store.planning.natural_order import NATURAL
 from zkv.documents.store.planning.target_buckets import target_buckets
 from zkv.documents.store.reading.query import Query
 from zkv.documents.store.reading.query_execution import Matches
+from zkv.documents.text.search import search_of
 from zkv.errors import ZkvError
 
 type Ask[X] = Callable[[Question], Callable[[Answers], X]]  # adds the columns that it needs, and returns what answers
@@ -36,7 +37,6 @@ type Ask[X] = Callable[[Question], Callable[[Answers], X]]  # adds the columns t
 _NOT_YET: Final = "the process has not yet copied the collection or these fields; it does so after enough queries"
 _SAMPLE_ROWS: Final = 16
 _COLUMN_BYTES: Final = 200  # for the usual columns of one document
-_UNLIMITED: Final = 10**9
 
 
 def by_copy[X, T](
@@ -106,7 +106,7 @@ class _Attempt:
         matches = self._matches
         if self._pool.is_eager:
             yield from self._state.catalogue.find(matches.namespace)
-            yield from self._pay(_UNLIMITED)
+            yield from self._pay(UNLIMITED)
         for found in (yield from self.answer(ask)):
             if self._lacking:
                 with suppress(ZkvError):
@@ -116,7 +116,8 @@ class _Attempt:
             return (yield from use(found))
         result = yield from usual
         if matches.is_finished or not matches.is_begun:
-            yield from self._pay(costs.of_query(matches.documents_examined, matches.keys_examined))
+            is_search = search_of(matches.query.filter) is not None
+            yield from self._pay(costs.of_query(matches.documents_examined, matches.keys_examined, is_search=is_search))
         elif not matches.lacks_copy:
             matches.lacks_copy = "its results do not fit into one batch"
         return result
@@ -153,8 +154,8 @@ class _Attempt:
         question = Question(matches.query, collection, expiry)
         answer = ask(question)
         if question.text is not None:
-            self._pool.note_search(account, question.columns[question.text])
-        budget = _UNLIMITED if self._pool.is_eager else min(max(account.usual, costs.QUERY), costs.STEP)
+            self._pool.note_search(account, [*question.columns.values()])
+        budget = self._pool.budget(account)
         lacking = [one for name, one in question.columns.items() if copy.table.column(name) is None]
         if lacking and copy.table.cost_to_build(lacking) > budget:
             self._lacking = lacking

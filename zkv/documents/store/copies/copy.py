@@ -170,7 +170,7 @@ class Copy:
             is_moving = (yield from self._refresh()) and self._feed.is_spread
             if not (is_moving and self._feed.is_current):
                 break
-        self._build(wished, min(self._build(wanted, budget), costs.HELP))
+        self._build(wished, self._build(wanted, budget))
         return self._feed.is_current and not is_moving
 
     def _step(self, wanted: Sequence[Definition], budget: int) -> Steps[bool]:

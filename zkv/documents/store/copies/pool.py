@@ -17,6 +17,7 @@ from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.collection import Collection, Namespace
 
 QUERIES_MIN: Final = 10
+UNLIMITED: Final = 10**9  # the budget of an eager pool
 SWEEP_S: Final = 15  # between two calls of `Pool.sweep`
 TOO_LARGE: Final = "the collection does not fit into the memory for copies (ZKV_COPIES_MIB)"
 _NO_ROOM: Final = "other collections use the memory for copies (ZKV_COPIES_MIB)"
@@ -39,7 +40,7 @@ class Account:
     - `balance`: what the copy may still cost beyond its savings.
     - `wishes`: the columns that queries have lacked, and whether each is worth building. `credit` is for these.
     - `is_funded`: the savings of other copies have paid for this one.
-    - `expects_search`: the copy may still get the column of a search in another collection with this `name`.
+    - `expects_search`: the copy may still get the columns of a search in another collection with this `name`.
     - `refusal`: why the collection has no copy, if that is likely to last.
     """
 
@@ -76,7 +77,7 @@ class Pool:
         self._lock, self._on_copy = lock, on_copy
         self._accounts: dict[tuple[object, Namespace], Account] = {}  # the least recently used first
         self._holders: dict[Account, None] = {}  # those with a copy, in the same order
-        self._searched: dict[str, Definition] = {}  # the last column of words, by the name of the collection
+        self._searched: dict[str, Sequence[Definition]] = {}  # the last search's columns, by `Account.name`
         self._surplus = 0  # what the copies have saved, less what they have funded
         self._turn = 0  # counts the queries
 
@@ -136,19 +137,23 @@ class Pool:
             account.credit += _WISH_FACTOR * cost
             return are_wanted
 
-    def note_search(self, account: Account, words: Definition) -> None:
-        """Note the column of a search. A program that searches one tenant is likely to search the others too."""
+    def note_search(self, account: Account, columns: Sequence[Definition]) -> None:
+        """Note the columns of a search. A program that searches one tenant is likely to search the others too."""
         with self._lock:
-            self._searched[account.name] = words
+            self._searched[account.name] = columns
             trim(self._searched, _WISHES_MAX)
 
+    def budget(self, account: Account) -> int:
+        """Return what a query of a copy may spend on columns: its usual cost, or more if copies have saved that."""
+        return UNLIMITED if self.is_eager else min(max(account.usual, costs.QUERY, self._surplus), costs.STEP)
+
     def wished(self, account: Account, copy: Copy) -> list[Definition]:
-        """Return the next columns that a query of the copy should help to build. Only savings pay for a guess."""
-        if account.expects_search and (words := self._searched.get(account.name)) is not None:
+        """Return the next columns that a query of the copy should help to build. A guess needs enough savings."""
+        if account.expects_search and (columns := self._searched.get(account.name)) is not None:
             with self._lock:
-                if (cost := copy.table.cost_to_build([words])) <= self._surplus:
-                    account.wishes[words.name], account.expects_search = (words, True), False
-                    account.credit, self._surplus = account.credit + cost, self._surplus - cost
+                if (cost := copy.table.cost_to_build(columns)) <= self._surplus:
+                    account.wishes |= {one.name: (one, True) for one in columns}
+                    account.credit, account.expects_search = account.credit + _WISH_FACTOR * cost, False
         if not account.wishes:
             return []
         with self._lock:

@@ -43,6 +43,7 @@ class TextSearch(dict[str, Any]):
 
     has_own_words = False
     reorders = False
+    index: object = None  # for which the planner has called `use`
 
     def __init__(self, operand: Mapping[str, Any]) -> None:
         super().__init__(operand)

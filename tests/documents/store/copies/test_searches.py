@@ -52,12 +52,14 @@ def compare(ways, text, filter, sort, rng):
     expected, skip, limit = search(usual).to_list(), rng.choice([0, 3, REORDERED - 2]), rng.choice([1, 7, REORDERED])
     assert ways.is_answered(search(copied).count)
     assert search(copied).count() == search(usual).count() == len(expected)
-    for one in copied, copied, usual:  # the second time, the copy can have the column of the order
-        assert search(one, skip=skip, limit=limit).to_list() == expected[skip : skip + limit]
+    window = search(usual, skip=skip, limit=limit).to_list()
+    for _ in range(2):  # the second time, the copy can have the column of the order
+        assert search(copied, skip=skip, limit=limit).to_list() == window
     size = rng.choice([33, 50, REORDERED, REORDERED + 1])
     pages = [paged(some, search, size) for some in ([usual], [copied], [copied, usual])]
     assert pages[0] == pages[1] == pages[2]
-    assert pages[0] == expected or sort == {"at": -1}  # pages order the ties of a descending sort backwards
+    if sort != {"at": -1}:  # a limit can reverse the ties of a descending sort
+        assert (pages[0], window) == (expected, expected[skip : skip + limit])
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -24,12 +24,13 @@ from zkv.documents.store.copies.columns import UNUSUAL, Column, Definition, each
 from zkv.documents.store.copies.question import Declined, Question
 from zkv.documents.store.copies.selections import Selected
 from zkv.documents.store.copies.table import Table
+from zkv.documents.store.copies.words import WordColumn
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.layout.exact_bson import exact_documents
 from zkv.documents.store.layout.page_decoding import decoded_page, exact_page
 from zkv.documents.store.layout.pages import Page
-from zkv.documents.store.reading.close_matches import closest_first, reordering
+from zkv.documents.store.reading.close_matches import LinedPage, closest_first, reordering
 from zkv.documents.store.reading.query_execution import Matches
 from zkv.documents.store.reading.ties import with_ties
 from zkv.documents.text.scores import orders_ties_by_id, sorts_by_score, uses_score
@@ -89,7 +90,7 @@ class Answers:
             slots = slots if len(slots) > most else self._by_id(slots)
         elif TIES not in query.sort and (search := reordering(query)) is not None:
             best, _ = self._first(max(wanted, REORDERED), 1)
-            slots = [best[place] for place in closest_first(search, self._table.page(best))]
+            slots = [best[place] for place in closest_first(search, self._page(best))]
         elif TIES in query.sort or self._is_by_score:
             slots, _ = self._first(wanted, query.sort.get(TIES, 1))
         else:
@@ -100,7 +101,7 @@ class Answers:
                 slots, _ = self._first(wanted, ties)
         if len(slots := slots[query.skip : wanted]) > most:
             raise Declined("its results do not fit into one batch")
-        return self._table.page(slots)
+        return self._page(slots) if self._is_by_score else self._table.page(slots)
 
     def with_each_key(self, name: Hashable) -> Page:
         """Return matches that together have each key of all matches in this column."""
@@ -128,6 +129,12 @@ class Answers:
         """Return the matches that `tallied` leaves out, as the caller sees them at the paths."""
         page = self._table.page(self._unusual_matches)
         return list(self._matches.in_form(page, exact_page(page), paths))
+
+    def _page(self, slots: Sequence[int]) -> LinedPage:
+        """Return matches of a search, so that their reordering decodes none."""
+        column = self._columns[self._question.text]
+        assert isinstance(column, WordColumn)
+        return LinedPage(self._table.page(slots), list(map(column.lines.__getitem__, slots)))
 
     def _tally(self, column: Column, slots: Iterable[int]) -> list[Document]:
         times = Counter[bytes]()

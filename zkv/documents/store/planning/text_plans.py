@@ -46,10 +46,9 @@ def text_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collat
         return None
     if hint or "$natural" in sort:
         raise DocumentError("text and hint, or a sort by $natural, are not allowed in the same query")
-    index = next((one for one in collection.ready_indexes if one.kind == TEXT.name), None)
-    if index is None or index.options.get("hidden"):
+    index = bind_search(collection, search)
+    if index is None:
         raise no_text_index()
-    search.use(TextFields(index.options), has_own_words=has_own_words(index))
     _require_prefix(index, spec)
     by_bytes = spec if collation is None else without_strings(spec)
     if not has_all(index, by_bytes):
@@ -61,6 +60,22 @@ def text_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collat
     if not is_ranked(index):
         return _plain_plan(index, by_bytes, search.clauses)
     return _ranked_plan(collection, index, by_bytes, search, sort, is_whole=collation is None)
+
+
+def bind_search(collection: Collection, search: TextSearch) -> Index | None:
+    """Let a search use the collection's text index, if one serves, and return that."""
+    index = next((one for one in collection.ready_indexes if one.kind == TEXT.name), None)
+    if index is None or index.options.get("hidden"):
+        return None
+    if search.index is not index:
+        search.use(TextFields(index.options), has_own_words=has_own_words(index))
+        search.index = index
+    return index
+
+
+def serves_any_filter(index: Index) -> bool:
+    """Whether `text_plan` demands no further conditions for this text index."""
+    return index.fields[0][0] == TERM and index.partial_filter is None and not index.is_sparse
 
 
 def may_follow_order(plan: Plan, spec: Spec, sort: Spec) -> bool:

@@ -50,7 +50,7 @@ def _closest(
 ) -> list[tuple[float, Stored]]:
     """Return the first matches and their distances, from the `least` distance and place on. The head has `inside`."""
     search = reordering(matches.query)
-    head = [0] * inside if search is None else distances(search, best[:inside])
+    head = [0] * inside if search is None else distances(search, best, inside)
     found: list[float] = [*head, *[inf] * (len(best) - inside)]
     order = sorted(filter(least.__le__, zip(found, range(len(best)), strict=True)))
     return [(distance, best[place]) for distance, place in order[: size + 1]]

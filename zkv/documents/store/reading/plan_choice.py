@@ -23,6 +23,7 @@ from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.planning.plan_comparison import Contest, Goal
 from zkv.documents.store.planning.shapes import plans_by_shape
 from zkv.documents.store.planning.target_buckets import target_buckets
+from zkv.documents.store.planning.text_plans import bind_search, serves_any_filter
 from zkv.documents.store.reading.intercepted_requests import with_requests
 from zkv.documents.store.reading.query import Query
 from zkv.documents.store.reading.sampling import Sampler
@@ -120,7 +121,7 @@ class PlanChoice:
 
     def settle_for(self, collection: Collection) -> None:
         """Let the filter and the sort work without a plan. A search needs its index. Raises DocumentError."""
-        if self._search is None:
+        if self._search is None or ((index := bind_search(collection, self._search)) and serves_any_filter(index)):
             self._adopt_collation(collection)
         else:
             self.plans_for(collection)

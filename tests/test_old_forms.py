@@ -14,7 +14,8 @@ EXCEPTIONS = (
     "rocksdict 0.3.29",
     "lua-cmsgpack 0.4.0",
     '"it needs a gateway of zkv 0.7.0"',  # old index rows have this text
-    '"zkv 0.9.0 and "',  # index rows have this text, and the error of an earlier release shows it
+    '"zkv 0.10.0 and "',
+    '"zkv 0.9.0 and "',  # index rows have these two texts, and the error of an earlier release shows them
 )
 
 

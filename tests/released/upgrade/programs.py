@@ -42,7 +42,10 @@ class Bank(Subject):
 
 
 class Tenants(Subject):
-    """In each stage, a program of one release creates a tenant, and a worker of the other runs its job."""
+    """In each stage, a program of one release creates a tenant, and a worker of the other runs its job.
+
+    After the finish, the last release cannot write under the tenants' text index, so both have this one.
+    """
 
     FIRST = "desk/stage0"
 
@@ -53,7 +56,7 @@ class Tenants(Subject):
     def exercise(self, stage: int) -> None:
         scene, name = self._scene, f"stage{stage}"
         versions = {ROOT: zkv.__version__, scene.cluster.code: LAST_VERSION}
-        producer, consumer = reversed(versions) if stage % 2 else versions
+        producer, consumer = (versions, reversed(versions), (ROOT, ROOT))[stage]
         self._releases[name] = [versions[producer], versions[consumer]]
         worker = scene.start(consumer, "-m", "zkv", "worker", APP)
         assert scene.start(producer, "-m", APP, name).wait() == 0

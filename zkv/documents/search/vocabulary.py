@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from zkv.documents.meter import each, tick
 from zkv.documents.search.letters import folded
-from zkv.documents.search.words import STOP, Run, runs
+from zkv.documents.search.words import STOP, Run, runs, whole_word
 from zkv.documents.text import words as text_words
 from zkv.documents.text.fields import Text, Vocabulary, term_scores
 from zkv.documents.text.words import Word
@@ -30,12 +30,16 @@ _CACHED_PIECES: Final = 20_000  # for each language
 
 
 class _Piece(NamedTuple):
-    """What a few neighbouring characters add to their text. `terms` has each occurrence."""
+    """What a few neighbouring characters add to their text. `terms` has each occurrence.
+
+    `agrees`: apart from the stop words, `$text` finds the same terms and the same length.
+    """
 
     terms: tuple[str, ...]
     words: tuple[Word, ...]
     length: int
     sequences: tuple[str, str, str]
+    agrees: bool
 
 
 class _Pieces(dict[str, _Piece]):
@@ -45,16 +49,21 @@ class _Pieces(dict[str, _Piece]):
         self._language = language
 
     def __missing__(self, piece: str) -> _Piece:
-        found = list(runs(piece, self._language))
-        terms: list[str] = []
-        words: set[Word] = set()
-        length = sum([not one.is_stop_word for one in text_words.words(piece, self._language)])
-        for run in each(found):
-            indexed = [one.word for one in each(run.indexed)]
-            words.update(indexed)
-            terms += [one.term for one in indexed] if run.is_unspaced else _counted(run)
-            length += len(run.joined) if run.is_unspaced else 0
-        result = _Piece(tuple(terms), tuple(words), length, sequences(found))
+        of_text = [one.term for one in text_words.words(piece, self._language) if not one.is_stop_word]
+        if piece.isascii() and piece.isalpha():  # a shortcut for most pieces
+            word = whole_word(piece, self._language)
+            terms, words, length, spelled = [word.term], {word}, len(of_text), f" {word.spelling}"
+            in_order = f" {word.term.removesuffix(STOP)}", spelled, spelled
+        else:
+            found = list(runs(piece, self._language))
+            terms, words, length, in_order = [], set(), len(of_text), sequences(found)
+            for run in each(found):
+                indexed = [one.word for one in each(run.indexed)]
+                words.update(indexed)
+                terms += [one.term for one in indexed] if run.is_unspaced else _counted(run)
+                length += len(run.joined) if run.is_unspaced else 0
+        agrees = length == len(of_text) and of_text == [term for term in terms if term[-1] != STOP]
+        result = _Piece(tuple(terms), tuple(words), length, in_order, agrees)
         if len(piece) <= _CACHED_LENGTH:
             if len(self) >= _CACHED_PIECES:
                 self.clear()
@@ -67,19 +76,26 @@ _pieces_of: Final = cache(_Pieces)
 
 def search_vocabulary(texts: Iterable[Text]) -> Vocabulary:
     """Find the words in the texts of a document, and the scores of their terms. Stop words count, but little."""
+    return read_texts(texts)[0]
+
+
+def read_texts(texts: Iterable[Text]) -> tuple[Vocabulary, bool]:
+    """Return the `search_vocabulary`, and whether `$text` surely has just its scores, without those of stop words."""
+    agrees = True
     scores: dict[str, float] = {}
     found: set[Word] = set()
     for text in texts:
         counts: Counter[str] = Counter()
         length = 0
         for pieces in _batches(text):
-            terms, words, lengths, _ = zip(*pieces, strict=True)
+            terms, words, lengths, _, agreements = zip(*pieces, strict=True)
             counts.update(chain.from_iterable(terms))
             found.update(*words)
             length += sum(lengths)
+            agrees = agrees and all(agreements)
         for term, score in term_scores(text, counts, length):
             scores[term] = scores.get(term, 0.0) + (score * _STOP_WORD_FACTOR if term[-1] == STOP else score)
-    return Vocabulary(scores, found)
+    return Vocabulary(scores, found), agrees
 
 
 def line(texts: Iterable[Text], *, with_codes: bool = True) -> str:

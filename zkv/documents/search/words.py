@@ -73,6 +73,11 @@ def runs(text: str, language: str) -> Iterator[Run]:
         yield _spaced(text, spans, language)
 
 
+def whole_word(letters: str, language: str) -> Word:
+    """Return the word of a run that has only one part."""
+    return _word(lower(letters, language), language)
+
+
 def is_stop_word(word: Word) -> bool:
     """Return whether a word of a run is a stop word. Its field `is_stop_word` is False, because an index has it."""
     return word.term.endswith(STOP)

@@ -16,13 +16,13 @@ A stop word of `search` has only the second form, and the other terms have one o
 No word has a space or one of these signs.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final
 
 from zkv.documents.errors import Code
 from zkv.documents.meter import each
-from zkv.documents.search.vocabulary import search_vocabulary
+from zkv.documents.search.vocabulary import read_texts
 from zkv.documents.search.words import STOP
 from zkv.documents.store.catalogue.index_library_versions import has_own_words
 from zkv.documents.store.indexes.kind import single_value
@@ -32,6 +32,7 @@ from zkv.documents.store.layout.collection import Index
 from zkv.documents.text.clauses import Clause
 from zkv.documents.text.fields import Text, TextFields, vocabulary
 from zkv.documents.text.search import TextSearch
+from zkv.documents.text.words import Word
 from zkv.documents.values import encode_key
 
 SCORE_BYTES: Final = len(encode_key(1.0))
@@ -41,6 +42,7 @@ _KEPT_CHARACTERS: Final = 100  # of a term or a spelling
 # A word with a shorter term or a longer ending gets a second entry. That limits the ranges of a prefix.
 _TERM_MIN: Final = 3
 _ENDING_MAX: Final = 6
+_Scored = tuple[tuple[bytes, ...], float]  # the columns of a word's entries, and its score
 
 
 def with_score_column(index: Index) -> Index:
@@ -61,7 +63,7 @@ def ranked_entries(index: Index, document: Document) -> set[bytes]:
     before, after = b"".join(others[:at]), b"".join(others[at:])
     texts = list(TextFields(index.options).texts(document))
     found = _of_both_rules(texts) if has_own_words(index) else _of_one_rule(texts)
-    return {before + column + _encoded_score(score) + after for columns, score in found for column in columns}
+    return {before + column + _encoded_score(score) + after for columns, score in each(found) for column in columns}
 
 
 def beginnings(clause: Clause, index: Index, search: TextSearch) -> list[bytes]:
@@ -86,35 +88,38 @@ def has_exact_entries(clause: Clause) -> bool:
     return all(max(len(one.term or ""), len(one.spelling or "")) < _KEPT_CHARACTERS for one in clause.alternatives)
 
 
-def _of_one_rule(texts: Sequence[Text]) -> Iterator[tuple[tuple[bytes, ...], float]]:
+def _of_one_rule(texts: Sequence[Text]) -> list[_Scored]:
     scores, words = vocabulary(texts)
-    for term, spelling, is_stop_word in each(words):
-        if not is_stop_word:
-            yield _columns(term[:_KEPT_CHARACTERS], spelling[:_KEPT_CHARACTERS], True), scores[term]
+    return [(_columns(word, True), scores[word.term]) for word in each(words) if not word.is_stop_word]
 
 
-def _of_both_rules(texts: Sequence[Text]) -> Iterator[tuple[tuple[bytes, ...], float]]:
-    of_text, (scores, words) = vocabulary(texts).scores, search_vocabulary(texts)
-    for term, spelling, _ in each(words):
-        score, kept = scores[term], None if term.endswith(STOP) else term[:_KEPT_CHARACTERS]
-        yield _columns(kept, spelling[:_KEPT_CHARACTERS], of_text.get(term) == score), score
-    for term, score in each(of_text.items()):
+def _of_both_rules(texts: Sequence[Text]) -> list[_Scored]:
+    (scores, words), agrees = read_texts(texts)
+    of_text = scores if agrees else vocabulary(texts).scores
+    differing = () if agrees else {term for term, score in each(scores.items()) if of_text.get(term) != score}
+    found = [(_columns(word, word.term not in differing), scores[word.term]) for word in each(words)]
+    for term, score in () if agrees else each(of_text.items()):
         if scores.get(term) != score:
-            yield (encode_key(f"#{term[:_KEPT_CHARACTERS]} "),), score
+            found.append(((encode_key(f"#{term[:_KEPT_CHARACTERS]} "),), score))
+    return found
+
+
+def _columns(word: Word, is_shared: bool) -> tuple[bytes, ...]:
+    term, spelling, _ = word
+    return _cut_columns(None if term[-1:] == STOP else term[:_KEPT_CHARACTERS], spelling[:_KEPT_CHARACTERS], is_shared)
 
 
 @lru_cache(maxsize=20_000)
-def _columns(term: str | None, spelling: str, is_shared: bool) -> tuple[bytes, ...]:
+def _cut_columns(term: str | None, spelling: str, is_shared: bool) -> tuple[bytes, ...]:
     """A stop word has no `term`."""
-    second = encode_key(f"{spelling}!")
     if term is None:
-        return (second,)
-    if not is_shared:
-        return (encode_key(f'{term}"'),) if spelling == term else (encode_key(f'{term}"'), second)
+        return (encode_key(f"{spelling}!"),)
     ending = spelling[len(term) :]
-    if spelling == term or (spelling.startswith(term) and len(term) >= _TERM_MIN and len(ending) <= _ENDING_MAX):
+    is_short = spelling.startswith(term) and len(term) >= _TERM_MIN and len(ending) <= _ENDING_MAX
+    if is_shared and is_short:
         return (encode_key(f"{term} {ending}"),)
-    return encode_key(f"{term} "), second
+    first = encode_key(f"{term} " if is_shared else f'{term}"')
+    return (first,) if spelling == term else (first, encode_key(f"{spelling}!"))
 
 
 @lru_cache(maxsize=4_096)

@@ -145,7 +145,8 @@ def _change_in(
             raise NewMultikey(needed)
         removed, added = sorted_entries(before - after.values), sorted_entries(after.values - before)
         entries += [Delete(entry_key(collection, bucket, index, values, encoded)) for values in removed]
-        entries += [put_entry(collection.entry_prefix(bucket, index), index, values, encoded) for values in added]
+        prefix = collection.entry_prefix(bucket, index)
+        entries += [put_entry(prefix, index, values, encoded) for values in added]
     if len(entries) > limits.CHANGED_ENTRIES_MAX:
         what = f"the write changes {len(entries)} index entries; the maximum is {limits.CHANGED_ENTRIES_MAX}"
         raise DocumentError(what, Code.CannotCreateIndex)

@@ -1,10 +1,16 @@
 """A restore sends the pages of a Redis key only when their metadata row is stored, however long that takes."""
 
+from random import Random
+
 import pytest
 
 from tests.core.node.three_nodes import Trio
+from zkv.backup.block_compression import compress
 from zkv.backup.format import ArchivedRow
 from zkv.backup.row_writer import RowWriter
+from zkv.core.client.block_writes import block_requests
+from zkv.core.shard.block_puts import rows_of
+from zkv.core.shard.compressed_blocks import is_compressed
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import Timeout
 from zkv.gateway.redis.model import rows as r
@@ -82,3 +88,15 @@ def test_unsorted_rows_and_declined_blocks_become_ordinary_puts(keys, is_stored,
     writer.write("default", [ArchivedRow(key, b"", 1, 0) for key in keys])
     writer.finish()
     assert cluster.events == events
+
+
+@pytest.mark.parametrize(
+    ("finished", "is_random", "expected"), [(11, False, True), (11, True, False), (0, False, False)]
+)
+def test_block_is_compressed_if_that_is_allowed_and_worth_it(finished: int, is_random: bool, expected: bool) -> None:
+    pytest.importorskip("isal")
+    shard_map, value = ShardMap(Trio().map()), Random(1).randbytes(300_000) if is_random else bytes(300_000)
+    shard_map.finished = finished
+    (request,) = block_requests(shard_map, "default", [ArchivedRow(b"a", value, 1, 0)], compress)
+    (put,) = request.items
+    assert (is_compressed(put.block.data), rows_of(put).rows) == (expected, [value])

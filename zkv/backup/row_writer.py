@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final
 
 from zkv import limits
+from zkv.backup.block_compression import compress
 from zkv.backup.format import ArchivedRow, LargePart
 from zkv.client.callback_client import CallbackClient
 from zkv.core.client import operations as ops
@@ -79,7 +80,7 @@ class RowWriter:
         if self._pieces_without_blocks:
             self._pieces_without_blocks -= 1
         elif table in self.whole_tables:
-            blocks = block_requests(self._driver.known_map, name, rows)
+            blocks = block_requests(self._driver.known_map, name, rows, compress)
         self._submit(name, blocks or ordinary_puts(name, rows), len(rows))
 
     def write_part(self, table: str, part: LargePart) -> None:

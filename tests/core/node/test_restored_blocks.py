@@ -1,5 +1,11 @@
 """A block of a restore acts as its puts would, and a leader declines one that no replica may store (rule 94)."""
 
+import sys
+import zlib
+from pathlib import Path
+from runpy import run_path
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
@@ -10,10 +16,11 @@ from tests.core.shard.shards import ALICE, Shard
 from zkv import limits
 from zkv.core.access.rules import Right
 from zkv.core.node.grants.changed_keys import changed_by_groups
+from zkv.core.protocol.new_forms import COMPRESSED_BLOCKS
 from zkv.core.protocol.required_rights import right_for
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard import records
-from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckVersion, PutBlock
+from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckVersion, PutBlock, block_bytes
 from zkv.core.shard.block_puts import DamagedBlock, with_valid_blocks
 from zkv.core.shard.blocks import pack_block
 from zkv.core.shard.commands import Failed, Put
@@ -24,10 +31,11 @@ from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import hash_partition
 
 pytestmark = pytest.mark.rule(16, 94)
+ROOT = Path(__file__).parents[3]
 
 
-def block(*keys: bytes, value: bytes = b"value", ttls_ms: tuple[int, ...] = ()) -> PutBlock:
-    return PutBlock(keys[0], pack_block(list(keys), [value] * len(keys), ttls_ms), len(keys), ttls_ms)
+def block(*keys: bytes, value: bytes = b"value", ttls_ms: tuple[int, ...] = (), compress=None) -> PutBlock:
+    return PutBlock(keys[0], pack_block(list(keys), [value] * len(keys), ttls_ms, compress), len(keys), ttls_ms)
 
 
 GOOD = block(b"a", b"b")
@@ -76,6 +84,33 @@ def test_leader_declines_invalid_blocks() -> None:
         group = replace(batch(1 + 2 * place, *operations), range_version=own.range_version)
         assert type(results(trio.answer(trio.leader(), group)[0])[0]) is Failed, name
     assert stored(trio) == {}
+
+
+@pytest.mark.rule(28)
+@pytest.mark.parametrize("finished", [0, COMPRESSED_BLOCKS.since])
+def test_compressed_block_is_stored_only_after_the_upgrade(finished: int) -> None:
+    trio, value = Trio(), bytes(100_000)
+    put = block(b"a", b"b", value=value, compress=zlib.compress)
+    assert len(put.block.data) < len(value) < block_bytes(put) / 2
+    trio.machines[trio.leader()].node.follower.map.finished = finished
+    (result,) = results(trio.answer(trio.leader(), batch(1, put))[0])
+    assert (type(result), [row.value for row, _ in stored(trio).values()]) == (
+        (int, [value] * 2) if finished else (Failed, [])
+    )
+
+
+@pytest.mark.parametrize("has_isal", [True, False])
+def test_compressed_data_must_be_whole_and_of_a_bounded_size(has_isal: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    if not has_isal:
+        monkeypatch.setitem(sys.modules, "isal", None)
+    forms = SimpleNamespace(**run_path(str(ROOT / "zkv/core/shard/compressed_blocks.py")))
+    data = bytes(range(256)) * 100
+    good = forms.compressed(data, zlib.compress)
+    assert forms.plain(good) == data
+    streams = [zlib.compress(data + b"x"), zlib.compress(data[1:]), zlib.compress(data)[:-1], b"no stream"]
+    invalid = [forms.compressed(data, lambda _, stream=stream: stream) for stream in streams]
+    invalid += [good.rstrip(), b"z", forms.compressed(bytes(limits.BATCH_BYTES_MAX + 1), zlib.compress)]
+    assert [forms.plain(one) for one in invalid] == [b""] * len(invalid)
 
 
 @pytest.mark.parametrize(("key", "kind"), [(hash_partition(b"a"), PutBlock), (b"\0\0a", CheckVersion)])

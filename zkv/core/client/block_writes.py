@@ -8,9 +8,11 @@ from typing import Final, Protocol
 from zkv import limits
 from zkv.core.client import operations as ops
 from zkv.core.client.request import WRITE, AtomicRequest, Request
+from zkv.core.protocol.new_forms import COMPRESSED_BLOCKS
 from zkv.core.shard.atomic_batch import PutBlock, block_bytes
 from zkv.core.shard.blocks import pack_block
 from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES
+from zkv.core.shard.compressed_blocks import Compress
 from zkv.core.shardmap.partitioner import partition_of
 from zkv.core.shardmap.shard_map import ShardMap
 
@@ -33,17 +35,21 @@ class BlockRequest(AtomicRequest[bool]):
 
     __slots__ = ("rows",)
 
-    def __init__(self, table: str, keys: list[bytes], rows: Sequence[RestoredRow]) -> None:
+    def __init__(
+        self, table: str, keys: list[bytes], rows: Sequence[RestoredRow], compress: Compress | None = None
+    ) -> None:
         ttls_ms = tuple([row.ttl_ms for row in rows])
         if not any(ttls_ms):
             ttls_ms = ()
-        block = pack_block(keys, [row.value for row in rows], ttls_ms)
+        block = pack_block(keys, [row.value for row in rows], ttls_ms, compress)
         put = PutBlock(rows[0].key, block, len(rows), ttls_ms)
         super().__init__(WRITE, table, MAJORITY, (put,), _is_stored, block_bytes(put) + OPERATION_BYTES)
         self.rows = rows
 
 
-def block_requests(shard_map: ShardMap | None, table: str, rows: Sequence[RestoredRow]) -> list[BlockRequest]:
+def block_requests(
+    shard_map: ShardMap | None, table: str, rows: Sequence[RestoredRow], compress: Compress | None = None
+) -> list[BlockRequest]:
     """Return a block for each shard of these rows, or [] if they are unsorted or too many, or the table is unknown."""
     info = None if shard_map is None else shard_map.table(table)
     if shard_map is None or info is None or len(rows) > limits.BATCH_OPERATIONS_MAX:
@@ -52,12 +58,13 @@ def block_requests(shard_map: ShardMap | None, table: str, rows: Sequence[Restor
     if not all(map(lt, keys, keys[1:])):
         return []
     requests, first = [], 0
+    compress = compress if COMPRESSED_BLOCKS.is_allowed(shard_map.finished) else None
     while first < len(keys):
         shard = shard_map.locate(info.table, keys[first])
         if shard is None:
             return []
         end = bisect_left(keys, shard.end) if shard.end else len(keys)
-        requests.append(BlockRequest(table, keys[first:end], rows[first:end]))
+        requests.append(BlockRequest(table, keys[first:end], rows[first:end], compress))
         first = end
     return requests if all(request.size <= _BLOCK_BYTES_MAX for request in requests) else []
 

@@ -54,4 +54,7 @@ SEARCH_WORDS: Final = NewForm(11, "text indexes with the words of `search`")
 # The last release cannot decode a map or a log with a role. See `shard.roles`.
 ROLES: Final = NewForm(11, "the role of a standby")
 
-NEW_FORMS: Final = (ROLES, DATA_DIRECTORIES, BACKUPS, BACKUP_PARTS, NOTED_VALUES, SEARCH_WORDS)
+# The last release cannot apply a log entry with such a block. See `shard.compressed_blocks`.
+COMPRESSED_BLOCKS: Final = NewForm(11, "compressed blocks in restores")
+
+NEW_FORMS: Final = (ROLES, DATA_DIRECTORIES, BACKUPS, BACKUP_PARTS, COMPRESSED_BLOCKS, NOTED_VALUES, SEARCH_WORDS)

@@ -12,6 +12,7 @@ from zkv import limits
 from zkv.core.shard.atomic_batch import AtomicGroup, AtomicOperation, CheckVersion, PutBlock
 from zkv.core.shard.blocks import BlockRows, check_block
 from zkv.core.shard.commands import Put
+from zkv.core.shard.compressed_blocks import is_compressed
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.unique_appends import NO_VERSION
 from zkv.errors import StorageError
@@ -23,14 +24,19 @@ class DamagedBlock(StorageError):
     """An accepted block fails its check. The node stops, as for any damage of its log (rule 4)."""
 
 
-def with_valid_blocks(group: AtomicGroup, own: ShardDescriptor, partition: _Convert, user: _Convert) -> AtomicGroup:
-    """Decline the blocks that are damaged, or have a row that this shard would refuse in a put."""
+def with_valid_blocks(
+    group: AtomicGroup, own: ShardDescriptor, partition: _Convert, user: _Convert, *, may_be_compressed: bool = False
+) -> AtomicGroup:
+    """Decline the blocks that are damaged, have a row that this shard would refuse in a put, or come too early."""
     batches = []
     for batch in group.batches:
         is_alone = len(batch.operations) == 1 and not batch.is_part
         operations = list(batch.operations)
         for place, one in enumerate(operations):
-            if isinstance(one, PutBlock) and not (is_alone and _is_valid(one, own, partition, user)):
+            if not isinstance(one, PutBlock):
+                continue
+            is_early = is_compressed(one.block.data) and not may_be_compressed
+            if is_early or not (is_alone and _is_valid(one, own, partition, user)):
                 operations[place] = CheckVersion(one.key, NO_VERSION)
         batches.append(replace(batch, operations=tuple(operations)))
     return replace(group, batches=tuple(batches))

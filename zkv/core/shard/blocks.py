@@ -15,12 +15,13 @@ from typing import Final, NamedTuple
 import msgspec
 
 from zkv.core.message import Message
+from zkv.core.shard.compressed_blocks import Compress, compressed, plain
 from zkv.core.shard.derived.layout import sample_entries
 from zkv.core.shard.key_layout import WriteBatch, row_key
 
 
 class Block(Message, frozen=True, gc=False):
-    """`data` is a BlockRows in msgpack, and `checksum` is the CRC-32 of it and of any TTLs that go with it."""
+    """`data` is a BlockRows in msgpack, which a restore can compress. `checksum` covers it and any TTLs beside it."""
 
     data: bytes
     checksum: int
@@ -46,9 +47,13 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(BlockRows).decode
 
 
-def pack_block(keys: list[bytes], rows: list[bytes], ttls_ms: tuple[int, ...] = ()) -> Block:
+def pack_block(
+    keys: list[bytes], rows: list[bytes], ttls_ms: tuple[int, ...] = (), compress: Compress | None = None
+) -> Block:
     """Return the block of at least one row. It passes `check_block` only with the same `ttls_ms`."""
     data = _encode((keys, rows))
+    if compress is not None:
+        data = compressed(data, compress)
     return Block(data, _checksum(data, ttls_ms))
 
 
@@ -65,7 +70,7 @@ def check_block(block: Block, start: bytes, end: bytes, ttls_ms: tuple[int, ...]
     if _checksum(block.data, ttls_ms) != block.checksum:
         return None
     try:
-        found = _decode(block.data)
+        found = _decode(plain(block.data))
     except msgspec.DecodeError:
         return None
     keys = found.keys

@@ -1,9 +1,11 @@
 """The load "restored blocks": a restore writes sorted rows as blocks during all events (rule 94).
 
 It fills a hash table and a Redis database, in place or as staged tables. Some rows have TTLs or large values. Some
-blocks get a flipped bit, or are cut by an outdated map. In the end, the tables must have exactly the saved rows.
+blocks are compressed, get a flipped bit, or are cut by an outdated map. In the end, the tables must have exactly the
+saved rows.
 """
 
+import zlib
 from collections.abc import Mapping, Sequence
 from functools import partial
 from random import Random
@@ -127,7 +129,7 @@ class RestoredBlocks:
     def _write(self, name: str, rows: list[_Row], shard_map: ShardMap) -> Steps[None]:
         outcomes = self._scene.report.outcomes
         small = [row for row in rows if len(row.value) <= _PIECE_BYTES]
-        for request in block_requests(shard_map, name, small):
+        for request in block_requests(shard_map, name, small, _as_stream):
             if self._rng.random() < 0.15:
                 _flip_bit(request, self._rng)
             self._scene.on_moment(Moment.COMMITTED, [Place(name, rows[0].key)])  # so events meet a block in flight
@@ -166,6 +168,11 @@ def _saved_rows(table: str, rng: Random) -> list[_Row]:
     sizes = [2 * _PIECE_BYTES if rng.random() < 0.03 else rng.randrange(40) for _ in keys]
     values = [encode_string(rng.randbytes(size)) for size in sizes]
     return [_Row(key, value, rng.choice(ttls_ms)) for key, value in zip(keys, values, strict=True)]
+
+
+def _as_stream(data: bytes) -> bytes | None:
+    """Give about half of the blocks the compressed form. Only the level 0 has the same result in each build of zlib."""
+    return zlib.compress(data, 0) if len(data) % 2 else None
 
 
 def _flip_bit(request: BlockRequest, rng: Random) -> None:

@@ -90,6 +90,7 @@ nav:
       - operate/backup.md
       - operate/restore.md
       - operate/point-in-time.md
+      - operate/standby.md
       - operate/import.md
       - operate/upgrade.md
       - operate/troubleshooting.md

@@ -4,6 +4,7 @@ import base64
 import json
 import secrets
 import shutil
+import subprocess
 import sys
 import threading
 import time
@@ -31,6 +32,7 @@ PASSWORD = "a-long-password"
 ROLES = ("coordinator", "node", "gateway")
 BACKUP = "--set=backup.target=/backups/,backup.claim=backups,backup.secret=zkv-backup"
 CONTINUOUS = f"{BACKUP},backup.continuous=true"
+STANDBY = f"{CONTINUOUS},backup.standby=true,backup.standbyArgs={{--replace}}"
 EVERYTHING = (
     BACKUP,
     "--set=secrets.tls=tls,separateZones=true,node.storage.className=ssd,image.pullSecrets={registry}",
@@ -47,7 +49,7 @@ EVERYTHING = (
 )
 
 
-@pytest.mark.parametrize("options", [(), EVERYTHING, (CONTINUOUS,), (f"{BACKUP},backup.paused=true",)])
+@pytest.mark.parametrize("options", [(), EVERYTHING, (CONTINUOUS,), (f"{BACKUP},backup.paused=true",), (STANDBY,)])
 @pytest.mark.parametrize("version", ["1.27", "1.35"])
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_chart_passes_helm_and_the_schemas_of_kubernetes(options: tuple[str, ...], version: str) -> None:
@@ -93,6 +95,15 @@ def test_each_role_gets_its_own_settings() -> None:
     assert manifests["Service", RELEASE]["metadata"]["annotations"] == {"internal": "yes"}
     assert {"name": "scratch", "emptyDir": {"sizeLimit": "5Gi"}} in pods["gateway"]["spec"]["volumes"]
     assert {"--temporary-space=4GiB", "--pipelines-by-shard"} < {*pods["gateway"]["spec"]["containers"][0]["args"]}
+
+
+def test_the_pod_of_a_standby_passes_its_arguments_and_ends_after_an_error(tmp_path: Path) -> None:
+    (container,) = render(STANDBY)["Deployment", f"{RELEASE}-backup"]["spec"]["template"]["spec"]["containers"]
+    (tmp_path / "zkv").write_text('#!/bin/sh\necho "$@"; exit 3')
+    (tmp_path / "zkv").chmod(0o755)
+    command, path = container["command"] + container["args"], {"PATH": f"{tmp_path}:/bin"}
+    ended = subprocess.run(command, env=path, capture_output=True, text=True, check=False)
+    assert (ended.returncode, ended.stdout) == (3, "standby follow /backups/ --replace\n")
 
 
 def test_network_policy_opens_the_metrics_only_to_the_monitoring() -> None:

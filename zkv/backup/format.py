@@ -83,10 +83,14 @@ class ArchivedAccess(Message, frozen=True, gc=False):
 
 
 class Origin(Message, frozen=True, gc=False):
-    """The id of the saved cluster, and the time of day by its clock right after the snapshot. 0 means unknown."""
+    """The id of the saved cluster, and the time of day by its clock right after the snapshot. 0 means unknown.
+
+    A point with `has_users` has all users of the cluster, even if there are none.
+    """
 
     cluster: int = 0
     time_ms: int = 0
+    has_users: bool = False
 
 
 class _Finished(Message, kw_only=True, frozen=True, gc=False):

@@ -63,6 +63,18 @@ def restore_access(client: zkv.Client, access: ArchivedAccess, *, replace: bool)
         raise InvalidRequest(what, advice=f"--replace overwrites them, {_ADVICE}")
 
 
+def mirror_access(client: zkv.Client, access: ArchivedAccess) -> None:
+    """Make the users and roles equal to the saved ones. Unlike a restore, this removes all others. Raises ZkvError."""
+    restore_access(client, access, replace=True)
+    present = client.access_rules().policy
+    for name in sorted({user.name for user in present.users} - {user.name for user in access.users}):
+        client.ask(requests.remove_user(name)).result()
+    saved = {role.name for role in access.roles}
+    for role in [role for role in present.roles if role.name not in saved]:
+        for grant in role.grants:
+            client.ask(requests.revoke(role.name, grant.right, grant.tables)).result()
+
+
 def _send(client: zkv.Client, change: AdminRequest[None], access: ArchivedAccess) -> None:
     """Send one change. A second password that was retired after the backup is accepted once it has been set alone.
 

@@ -107,6 +107,7 @@ COMMANDS: Final = {
         "backups.restore", "restore", _KEYS, "Create the users, roles and tables of a backup, with all rows."
     ),
     "backups": _Command("backups.backups", "app", _KEYS, "Back up continuously; list, verify and delete backups."),
+    "standby": _Command("backups.standby", "app", _KEYS, "Keep a cluster at another site ready, and let it take over."),
     "queues": _Command("data.queues", "app", _KEYS, "List queues, workers and schedules, and manage jobs."),
     "tenants": _Command("data.tenants", "app", _KEYS, "Manage the tenants of an app."),
     "shell": _Command("shell.shell", "shell", _KEYS, "Run commands on one connection, with history and completion."),

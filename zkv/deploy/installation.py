@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkv.client.client import connect
-from zkv.deploy.backup_service import update_backup_service
+from zkv.deploy.backup_service import update_backup_services
 from zkv.deploy.bundle import GATEWAY_PORTS
 from zkv.deploy.plan import RECORD, Machine, Plan
 from zkv.deploy.private_files import as_json, write_file
@@ -103,7 +103,7 @@ def install(plan: Plan, *, wait_s: float, force: bool) -> Iterator[str]:
             plan.record.started[role], plan.record.probes[role] = plan.digests[role], _probe_addresses(settings)
             _save_record(plan)
             yield f"{'restarted' if is_running else 'started'} {unit}"
-    yield from update_backup_service(plan, _run)
+    yield from update_backup_services(plan, _run)
     _save_record(plan)
 
 

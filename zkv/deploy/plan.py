@@ -12,7 +12,7 @@ import msgspec
 from zkv.deploy.bundle import Bundle, cluster_address
 from zkv.deploy.private_files import as_json
 from zkv.deploy.settings_files import CERTIFICATE_FILE, COUNT_KEYS, effective_settings, settings_text
-from zkv.deploy.units import BACKUPS, GATEWAY_USER, KEYS_GROUP, SERVER_USER, USERS, unit_name, units
+from zkv.deploy.units import BACKUPS, GATEWAY_USER, KEYS_GROUP, SERVER_USER, STANDBY, USERS, unit_name, units
 from zkv.errors import StartError
 from zkv.net.keys import ADMIN_FILE, NODE_FILE
 
@@ -71,7 +71,7 @@ class File(NamedTuple):
 class Plan(NamedTuple):
     """What a host needs. `directories` have their owners. `settings` and `digests` are listed by role.
 
-    A digest changes with everything that needs a restart of the process. The backup service has one too.
+    A digest changes with everything that needs a restart of the process. Backup and standby have one too.
     """
 
     record: Record
@@ -117,7 +117,8 @@ def make_plan(request: Request, machine: Machine) -> Plan:
         inputs = [machine.release, settings[role], unit_texts[unit_name(role)], bundle.node_keys, bundle.admin_keys]
         digests[role] = _digest(inputs)
     own_files = [path.read_bytes().hex() for path in (etc / "backups.env", etc / "backup.key") if path.exists()]
-    digests[BACKUPS] = _digest([machine.release, own_files, unit_texts[unit_name(BACKUPS)], bundle.admin_keys])
+    for service in (BACKUPS, STANDBY):
+        digests[service] = _digest([machine.release, own_files, unit_texts[unit_name(service)], bundle.admin_keys])
     directories = {parent / role: USERS[role] for parent in (data, data / "tmp") for role in roles}
     for path in directories:
         _refuse_foreign_directory(path, is_first=last is None or data != Path(last.data))

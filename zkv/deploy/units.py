@@ -12,6 +12,7 @@ GATEWAY_USER: Final = "zkv-gateway"
 KEYS_GROUP: Final = "zkv-keys"  # may read admin.keys
 USERS: Final = {"coordinator": SERVER_USER, "node": SERVER_USER, "gateway": GATEWAY_USER}  # by role, in starting order
 BACKUPS: Final = "backups"  # a process that runs only where the operator enables it
+STANDBY: Final = "standby"  # likewise
 _UNSAFE: Final = "\"'\\$"  # the settings of a unit differ in how they escape these
 
 
@@ -23,7 +24,7 @@ def unit_name(role: str) -> str:
 def units(roles: list[str], python: Path, data: Path, mount: Path) -> dict[str, str]:
     """Return the text of each unit by its name. Raises StartError for a path that no unit can name."""
     paths = {"python": _escaped(python), "data": _escaped(data), "mount": _escaped(mount)}
-    found = {unit_name(name): _template(name).format(**paths) for name in ("first-user", BACKUPS)}
+    found = {unit_name(name): _template(name).format(**paths) for name in ("first-user", BACKUPS, STANDBY)}
     for index, role in enumerate(roles):
         found[unit_name(role)] = _template("process").format(
             role=role,

@@ -73,6 +73,8 @@ backup:
   secret: ""  # environment variables: ZKV_BACKUP_KEY, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_ENDPOINT_URL, AWS_REGION
   continuous: false  # run `zkv backups follow` in place of the job, for restores to a point in time
   paused: false  # no backups, but an idle pod with their settings, for `zkv restore`
+  standby: false  # no backups, but `zkv standby follow` with their settings; unset it after the promotion
+  standbyArgs: []  # for that command, such as [--replace]
   schedule: "17 2 * * *"
   keep: 7
   deadlineSeconds: 21600  # then a job is ended, so that it does not block the next one

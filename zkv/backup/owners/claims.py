@@ -1,4 +1,4 @@
-"""Decides which cluster owns a location."""
+"""Decides which cluster owns a location, and whether a cluster is in a planned switch."""
 
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
@@ -10,6 +10,26 @@ class Claim(NamedTuple):
     after_ms: int
     is_firm: bool
     cluster: str
+
+
+class Switch(NamedTuple):
+    """The record that a cluster begins a planned switch. With the id `point`, it has saved its last point by now."""
+
+    time_ms: int
+    point: str
+    cluster: str
+
+
+def switch_of(cluster: str, switches: Iterable[Switch], claims: Iterable[Claim]) -> Switch | None:
+    """Return the last record of the cluster's planned switch, unless it has adopted the location again since."""
+    since_ms = max([one.after_ms for one in claims if one.cluster == cluster and one.is_firm], default=0)
+    return max([one for one in switches if one.cluster == cluster and one.time_ms > since_ms], default=None)
+
+
+def successor_of(cluster: str, claims: Iterable[Claim]) -> Claim | None:
+    """Return the last firm claim, if it is of another cluster. That of a promotion has the time of its point."""
+    last = max([one for one in claims if one.is_firm], default=None)
+    return last if last is not None and last.cluster != cluster else None
 
 
 def owner_at(time_ms: int, claims: Iterable[Claim], last_ms: Mapping[str, int]) -> str:

@@ -9,8 +9,8 @@ from typing import Final
 
 from zkv.backup.archives import Archive
 from zkv.backup.locations import Location
-from zkv.backup.names import ABANDONED_S, backup_name, log_prefix
-from zkv.backup.owners.claims import Claim
+from zkv.backup.names import ABANDONED_S, backup_name, log_prefix, parts_prefix
+from zkv.backup.owners.claims import Claim, successor_of
 from zkv.backup.owners.inventory import Inventory, is_known
 from zkv.backup.owners.marks import Label, Mark, file_of, labels_in, write_mark
 from zkv.backup.owners.samples import Sample, looks_rebuilt, looks_restored, sample_of
@@ -82,13 +82,15 @@ def _record_findings(location: Location, found: Inventory, cluster: str) -> None
 def _unused_marks(found: Inventory) -> list[Mark]:
     """Return the marks of backups that are gone or were never completed, and the claims of mere copies."""
     labels = [one for one, written_s in found.labels.items() if time.time() - written_s > ABANDONED_S]
-    labels = [one for one in labels if log_prefix(one.backup) not in found.prefixes]
+    labels = [one for one in labels if {log_prefix(one.backup), parts_prefix(one.backup)}.isdisjoint(found.prefixes)]
     labels = [one for one in labels if one.backup not in found.clusters]
     used = {*found.clusters, *[one.backup for one in found.labels if one not in labels]}
     unused: list[Mark] = [*[one for one in found.promises if one.backup not in used], *labels]
     if found.last:
         owner_ms = found.last[found.owner()].until_ms
-        unused += [one for one in found.claims if one.cluster not in found.last and one.after_ms < owner_ms]
+        promoted = successor_of(found.owner(), found.claims)  # it need not have saved yet
+        claims = [one for one in found.claims if one.cluster not in found.last and one != promoted]
+        unused += [one for one in claims if one.after_ms < owner_ms]
     return unused
 
 

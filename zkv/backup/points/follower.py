@@ -33,7 +33,7 @@ from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.protocol.backups import BackupKind
 from zkv.core.protocol.quotas import Quota
-from zkv.errors import InvalidRequest, NoSuchTable, SnapshotGone, ZkvError
+from zkv.errors import InvalidRequest, NoSuchTable, NotPossible, NotServing, SnapshotGone, ZkvError
 
 _RETRY_S: Final = 1.0
 _CHECK_S: Final = 60.0  # between two updates of the metric and of the total; also after a failed full backup
@@ -89,6 +89,7 @@ class Follower:
         self._damaged = 0  # files, as of that check
         self._last: Point | None = None
         self._full: Future[Point] | None = None  # the old log continues while a new full backup is written
+        self._new_full: Point | None = None
         self._access: ArchivedAccess | None = None
         self._quotas: tuple[Quota, ...] | None = None
         self._tuned: dict[str, int] | None = None
@@ -107,6 +108,15 @@ class Follower:
         with ChainScrubber(self._location, self._watch, self._note).running(self._settings.scrub_bytes_per_s):
             self._save_points(thread)
 
+    def save_point(self) -> Point:
+        """Add one point to the cluster's last log, also while another process writes it. Raises ZkvError or OSError."""
+        if self._last is None:
+            self._resume()
+        if self._last is None:
+            raise NotPossible("the last log cannot be continued", advice="wait for `zkv backups follow` to begin one")
+        self._last = self._record(self._last)
+        return self._last
+
     def _save_points(self, thread: ThreadPoolExecutor) -> NoReturn:
         while True:
             next_s = time.monotonic() + self._settings.every_s
@@ -114,10 +124,14 @@ class Follower:
                 self._check()
                 if self._last is None:
                     self._resume()
+                has_full = self._full is not None and self._full.done()
                 self._next_point()
                 self._report_point()
-                self._renew_full(thread)
+                self._renew_full(thread, has_full=has_full)
                 self._warn_at_s = None
+            except NotServing:
+                self._note_once("the cluster is a standby; the points begin after its promotion")
+                self._last = self._warn_at_s = None
             except (ZkvError, OSError) as error:
                 self._failed("no point", error)
                 self._report_lasting_failure()
@@ -189,22 +203,28 @@ class Follower:
         savers = Savers(self._client, self._settings.timeout_s, self._settings.connect, self._settings.processes)
         save_backup(savers, self._location, name, header, snapshot, lambda rows: None, self._watch.whole)
 
-    def _renew_full(self, thread: ThreadPoolExecutor) -> None:
+    def _renew_full(self, thread: ThreadPoolExecutor, *, has_full: bool) -> None:
+        """Begin a full backup if one is due, or change to its log if it was complete before the last point began.
+
+        So the old log ends after the snapshot of the full backup, and a standby can go on with the new one. Retention
+        waits for one more point, which leaves a standby the time to read that end.
+        """
         assert self._last is not None
+        if self._new_full is not None:
+            thread.submit(self._after_full, self._new_full)
+            self._new_full = None
         if self._full is None:
             is_due = _now_ms() - self._last.base_ms >= self._settings.full_every_s * 1_000
             if is_due and time.monotonic() >= self._full_at_s:
                 self._full = thread.submit(self._record, None)
-        elif self._full.done():
+        elif has_full:
             full, self._full = self._full, None
             try:
-                self._last = full.result()
+                self._last = self._new_full = full.result()
             except (ZkvError, OSError) as error:
                 self._full_at_s = time.monotonic() + _CHECK_S
                 self._failed("no new full backup", error)
                 self._problem = ""
-                return
-            thread.submit(self._after_full, self._last)
 
     def _after_full(self, point: Point) -> None:
         self._note(f"a full backup is saved to {self._location.address(point.name.base)}")
@@ -251,7 +271,8 @@ class Follower:
         if time.monotonic() >= self._coordinator_at_s and not self._read_settings(header):
             self._coordinator_at_s = time.monotonic() + _CHECK_S
             self._note_once("zkv: while no coordinator replies, points have the last known users and quotas")
-        header = structs.replace(header, access=self._access or ArchivedAccess())
+        origin = structs.replace(header.origin, has_users=self._settings.users)
+        header = structs.replace(header, access=self._access or ArchivedAccess(), origin=origin)
         return extended_header(header, self._quotas or (), self._tuned or {})
 
     def _read_settings(self, header: Header) -> bool:
@@ -280,7 +301,7 @@ class Follower:
             self._tuned, self._tuned_at_s = tuned, time.monotonic() + _CHECK_S
 
     def _failed(self, what: str, error: ZkvError | OSError) -> None:
-        if not (is_temporary(error) or isinstance(error, OSError | SnapshotGone | NoSuchTable)):
+        if not (is_temporary(error) or isinstance(error, OSError | SnapshotGone | NoSuchTable | NotServing)):
             raise error
         problem = error.what if isinstance(error, ZkvError) else str(error)
         if problem != self._problem:

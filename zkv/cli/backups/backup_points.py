@@ -79,12 +79,12 @@ def _follow(location: Location, settings: Settings, address: str, *, as_json: bo
     with suppress(KeyboardInterrupt), interrupted_when(stopped.is_set), ThreadPoolExecutor(1) as thread:
         try:
             with o.connected(address, _COORDINATOR_S) as client:
-                Follower(client, location, settings, _log, _print_point if as_json else lambda _: None).run(thread)
+                Follower(client, location, settings, log_line, _print_point if as_json else lambda _: None).run(thread)
         finally:
             stopped.set()  # ends the thread's wait for the storage; closing the client ends its other waits
 
 
-def _log(line: str) -> None:
+def log_line(line: str) -> None:
     """Print a message. Only problems begin with `zkv:`, so the journal gets the others with the priority `info`."""
     is_info = is_stderr_the_journal() and not line.startswith("zkv:")
     note(f"<6>{line}" if is_info else line)

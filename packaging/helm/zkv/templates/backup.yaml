@@ -5,13 +5,17 @@ metadata:
   {{- include "zkv.podMetadata" $role | nindent 2 }}
 spec:
   {{- include "zkv.pod" $role | nindent 2 }}
-  restartPolicy: {{ ternary "Always" "Never" (or $backup.continuous $backup.paused) }}
+  restartPolicy: {{ ternary "Always" "Never" (or $backup.continuous $backup.paused $backup.standby) }}
   terminationGracePeriodSeconds: 30
   containers:
     - name: backup
       {{- include "zkv.container" $role | nindent 6 }}
       {{- if $backup.paused }}
       command: [sh, -c, "trap 'exit 0' TERM; sleep infinity & wait"]
+      {{- else if $backup.standby }}
+      # The pod stays after the promotion, because `zkv standby promote` runs in it.
+      command: [sh, -c, "trap 'exit 0' TERM; (zkv standby follow \"$@\" && sleep infinity) & wait $!", zkv]
+      args: {{ prepend $backup.standbyArgs $backup.target | toJson }}
       {{- else }}
       command: {{ ternary "[zkv, backups, follow]" "[zkv, backup]" $backup.continuous }}
       args:
@@ -40,10 +44,10 @@ spec:
 {{- $role := list . "backup" }}
 {{- $backup := .Values.backup }}
 {{- if not $backup.target }}
-{{- if or $backup.continuous $backup.paused }}{{ fail "backup.continuous and backup.paused need backup.target" }}{{ end }}
+{{- if or $backup.continuous $backup.paused $backup.standby }}{{ fail "backup.continuous, backup.paused and backup.standby need backup.target" }}{{ end }}
 {{- else if not (or (hasPrefix "s3://" $backup.target) (and $backup.claim (eq "/backups" (trimSuffix "/" $backup.target)))) }}
 {{- fail "backup.target must begin with s3://, or be /backups/ if backup.claim is set" }}
-{{- else if or $backup.continuous $backup.paused }}
+{{- else if or $backup.continuous $backup.paused $backup.standby }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,0 +1,1 @@
+"""Runs of a standby: `promotions` amid kills, with `load` and `checker`, and `timing`."""

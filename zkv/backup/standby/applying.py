@@ -1,0 +1,125 @@
+"""Writes the rows and the shard clocks of a point to a standby. Each of these steps can be repeated.
+
+The clocks of a standby stand still. Each point moves them as far as the clocks of the source have moved, and then
+writes its rows with the TTLs that they had left. So an unchanged row ages exactly as it has in the source.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final
+
+from zkv import limits
+from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Header, Rows
+from zkv.backup.gateway_reports import describes_gateway
+from zkv.backup.standby.journal import is_followed
+from zkv.backup.standby.succession import value_at
+from zkv.core.client import admin
+from zkv.core.client import operations as ops
+from zkv.core.client.block_writes import ordinary_puts
+from zkv.core.client.large_values.uploads import Upload
+from zkv.core.client.request import WRITE, AtomicRequest, Request
+from zkv.core.client.scan import ScanWindow, page_request
+from zkv.core.client.steps import Pause, Steps, Together, result_of
+from zkv.core.client.transactions.snapshot_requests import covers_table
+from zkv.core.shard.atomic_batch import RaiseClock
+from zkv.core.shard.commands import MAJORITY, OPERATION_BYTES
+from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shardmap.key_groups import group_start
+from zkv.core.shardmap.messages import Partitioner
+from zkv.core.shardmap.partitioner import KeyRange, partition_key
+from zkv.core.shardmap.slots import key_at, key_in_slot, slot_of
+from zkv.documents.store.operations.restores import SavedRow, is_restored_last, rows_to_restore
+from zkv.errors import Unavailable, ZkvError
+
+_MAP_TRIES: Final = 100
+_MAP_PAUSE_S: Final = 0.1
+
+
+def planned_clocks(table: ArchivedTable, elapsed: Sequence[tuple[bytes, int]]) -> Steps[list[tuple[bytes, int]]]:
+    """Return the readings that the table's clocks must have after this time, without moving them.
+
+    A shard has one clock, so this splits it where the times differ. A standby merges no shards.
+    """
+    starts = {info.start for info in (yield from _shards(table.name))}
+    for start in [start for start, _ in elapsed if start not in starts]:
+        if table.partitioner == Partitioner.HASH:
+            yield admin.split_table(table.name, key_in_slot(slot_of(start)))
+        elif table.delimiter and group_start(start, table.delimiter) != start:
+            yield admin.cut_group(table.name, start)
+        else:
+            yield admin.split_table(table.name, start)
+    clocks = yield from raise_clocks(table.name, lambda start: 0)
+    assert all(start in clocks for start, _ in elapsed)
+    return [(start, clock_ms + value_at(elapsed, start)) for start, clock_ms in clocks.items()]
+
+
+def raise_clocks(table: str, clock_at: Callable[[bytes], int]) -> Steps[dict[bytes, int]]:
+    """Raise each clock of a table to the reading for its shard's start, and return the readings by these starts."""
+    done: dict[bytes, int] = {}
+    while (shards := (yield from _shards(table))) and [info.start for info in shards] != list(done):
+        readings = yield from _all([_raise_clock(table, key_at(info), clock_at(info.start)) for info in shards])
+        done = dict(zip([info.start for info in shards], readings, strict=True))  # the replies can reveal a split
+    return done
+
+
+def _raise_clock(table: str, key: bytes, clock_ms: int) -> AtomicRequest[object]:
+    operation = (RaiseClock(key, clock_ms),)
+    return AtomicRequest(WRITE, table, MAJORITY, operation, lambda raw, _: raw, len(key) + OPERATION_BYTES)
+
+
+def _shards(name: str) -> Steps[list[ShardDescriptor]]:
+    for _ in range(_MAP_TRIES):
+        shard_map = yield from result_of(admin.shard_map())
+        table = next((info.table for info in shard_map.tables if info.name == name), None)
+        shards = sorted([info for info in shard_map.shards if info.table == table], key=lambda info: info.start)
+        if covers_table(shards):
+            return shards
+        yield Pause(_MAP_PAUSE_S)
+    raise Unavailable(f"the map lacks a shard of the table {name}", advice="see `zkv health`")
+
+
+def clear(table: str, keys: KeyRange) -> Steps[None]:
+    """Delete the rows in a range of partition keys."""
+    position: bytes | None = keys[0]
+    while position is not None and (not keys[1] or position < keys[1]):
+        request = page_request(table, ScanWindow(b"", b"", b"", limits.SCAN_PAGE_ROWS_MAX, False, position))
+        request.keeps_headers = True
+        page = yield from result_of(request)
+        found = [row[0] for row in page.rows if not keys[1] or partition_key(page.partitioner, row[0]) < keys[1]]
+        if found:
+            yield ops.mdelete(found, table=table)
+        position = page.position
+
+
+def write_rows(header: Header, contents: Iterable[Content]) -> Steps[None]:
+    """Write and delete the rows of a segment, which has each key once."""
+    upload = None
+    for piece in contents:
+        table = header.tables[piece.table]
+        if not is_followed(table.name):
+            continue
+        if isinstance(piece, Rows):
+            deleted = [row.key for row in piece.rows if not row.version]
+            puts = ordinary_puts(table.name, restored(table, [row for row in piece.rows if row.version]))
+            yield from _all([*puts, ops.mdelete(deleted, table=table.name)] if deleted else puts)
+            continue
+        row = piece.row
+        if upload is None or not piece.start:
+            upload = Upload(row.key, table=table.name)
+        yield from upload.write(row.value)
+        if piece.is_last:
+            yield ops.put(row.key, (yield from upload.finish()), table=table.name, ttl_s=row.ttl_ms / 1_000 or None)
+
+
+def restored(table: ArchivedTable, rows: Iterable[ArchivedRow]) -> list[SavedRow]:
+    """Return the rows as a restore stores them: without those about the source's gateways and changefeeds."""
+    kept = [SavedRow(row.key, row.value, row.ttl_ms) for row in rows if not describes_gateway(table, row)]
+    last = {row for row in kept if table.delimiter and is_restored_last(table.name, row.key)}
+    return [row for row in kept if row not in last] + rows_to_restore(last) if last else kept
+
+
+def _all(requests: Sequence[Request[Any]]) -> Steps[list[Any]]:
+    results: list[Any] = (yield Together(requests)) if requests else []
+    for result in results:
+        if isinstance(result, ZkvError):
+            raise result
+    return results

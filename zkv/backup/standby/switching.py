@@ -1,0 +1,76 @@
+"""The first cluster's part of a planned switch: it refuses writes and saves its last point. And the way back."""
+
+import time
+from collections.abc import Callable
+
+from zkv.backup.format import ArchivedAccess
+from zkv.backup.locations import Location
+from zkv.backup.owners.claims import Switch, successor_of
+from zkv.backup.owners.marks import claims_in, cluster_name, file_of, switches_in, write_mark
+from zkv.backup.points.follower import Follower, Settings
+from zkv.backup.points.timeline import PointName, shown_time
+from zkv.backup.standby.journal import Journal
+from zkv.backup.standby.source import Source
+from zkv.backup.standby.standby import Site, change_role, role_of
+from zkv.core.protocol.roles import RoleKind
+from zkv.errors import InvalidRequest, NotPossible, ZkvError
+
+_UNFINISHED = "the cluster may refuse writes: repeat the command, or run `zkv standby undo`"
+_ANYWAY = "--force lets this cluster serve anyway"
+
+
+def switch(site: Site, location: Location, note: Callable[[str], None]) -> PointName:
+    """Make the cluster refuse writes, and save and return its last point. Raises ZkvError or OSError."""
+    role, cluster = role_of(site.client), site.client.shard_map().cluster
+    if role.kind is RoleKind.STANDBY:
+        raise NotPossible("this cluster is a standby", advice="give the --address of the cluster that serves")
+    source = Source(location.address(), location.keys, cluster)
+    latest, header = source.described(source.latest().point)
+    if time.time() * 1_000 - latest.name.time_ms > latest.keep_ms:
+        what = f"the last point of this cluster is of {shown_time(latest.name.time_ms)}"
+        raise NotPossible(what, advice="start `zkv backups follow`, and wait until the standby has a new point")
+    users = header.origin.has_users or header.access != ArchivedAccess()
+    settings = Settings(latest.name.every_ms / 1_000, 0, latest.keep_ms / 1_000, None, users, site.timeout_s)
+    writer = Follower(site.client, location, settings, note, lambda point: None)
+    trial = writer.save_point()  # so a missing right or key ends the command while the cluster still serves
+    write_mark(location, Switch(trial.name.time_ms, "", cluster_name(cluster)))
+    try:
+        change_role(site.client, RoleKind.SWITCHED, role.epoch)
+        last = writer.save_point().name
+        write_mark(location, Switch(last.time_ms, last.id, cluster_name(cluster)))
+    except ZkvError as error:
+        failure = error.with_effect("unknown")
+        failure.advice = _UNFINISHED
+        raise failure from None
+    except OSError as error:
+        error.strerror = f"{error.strerror or error}; {_UNFINISHED}"
+        raise
+    return last
+
+
+def undo(site: Site, location: Location | None, note: Callable[[str], None], *, force: bool) -> None:
+    """Let a cluster serve again after `switch`, or as a standby before its first load is complete.
+
+    Without `force`, a switch is undone only if the location shows no promotion. Raises ZkvError or OSError.
+    """
+    role = role_of(site.client)
+    if role.kind is RoleKind.STANDBY and role.progress.point_ms:
+        raise NotPossible("the standby has replaced its old rows", advice="`zkv standby promote` lets it serve")
+    if location is None and role.kind is RoleKind.SWITCHED and not force:
+        raise InvalidRequest("only the location shows whether the standby is promoted", advice=f"name it; {_ANYWAY}")
+    if location is not None:
+        _withdraw(location, cluster_name(site.client.shard_map().cluster), force=force)
+    elif role.kind is RoleKind.SWITCHED:
+        note("zkv: the location still shows the switch: repeat this command with it, once it can be reached")
+    change_role(site.client, RoleKind.SERVING, role.epoch)
+    Journal(site.client).drop()
+
+
+def _withdraw(location: Location, cluster: str, *, force: bool) -> None:
+    files, _ = location.store.children("")
+    if not force and (claim := successor_of(cluster, claims_in(files))):
+        what = f"cluster {claim.cluster} has taken over at the point {shown_time(claim.after_ms)}"
+        raise NotPossible(what, advice=f"make this cluster its standby, and switch back; {_ANYWAY}")
+    for mark in sorted(switches_in(files), reverse=True):
+        if mark.cluster == cluster:
+            location.delete(file_of(mark))

@@ -6,7 +6,6 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from functools import partial
 from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen
 from typing import Any
@@ -20,7 +19,6 @@ from zkv.backup.points.segment import Point
 from zkv.backup.standby.source import Source
 from zkv.backup.standby.standby import Site, Standby, role_of
 from zkv.cli.main import run
-from zkv.client.callback_client import CallbackClient
 from zkv.net.keys import make_key_files
 from zkv.testing import Cluster
 
@@ -56,7 +54,7 @@ class Pair:
     def follower(self) -> Standby:
         """Take the second cluster, and load it if it has no point."""
         client = self._stack.enter_context(self.second.client(timeout_s=30))
-        site = Site(client, partial(CallbackClient, self.second.address, keys=self.second.keys, timeout_s=30), 30)
+        site = Site(client, self.second.address, 30)
         standby = Standby(site, self.source, role_of(client).epoch)
         standby.take()
         if standby.state.whole is None:

@@ -21,6 +21,7 @@ from zkv.backup.owners.inventory import Inventory
 from zkv.backup.owners.marks import cluster_name
 from zkv.backup.points.segment import Point
 from zkv.backup.quotas import present_quotas
+from zkv.backup.shares import sharing_of
 from zkv.backup.staging import StagedTables
 from zkv.backup.standby import applying, switching
 from zkv.backup.standby.standby import Standby, role_of
@@ -98,6 +99,7 @@ def test_tables_users_and_quotas_come_and_go(pair: Pair, tmp_path: Path) -> None
         assert pair.new.access_rules().policy.roles == pair.old.access_rules().policy.roles
         return point
 
+    assert pair.run(pair.second, "status", "--json") == {"role": "serving"}  # and further clients get its keys
     pair.new.create_table("own")
     pair.new.ask(requests.add_user("own", make_verifier("secret", b"salt" * 4, 4_096))).result()
     for name in ("again", "restored", "gone"):
@@ -165,6 +167,20 @@ def test_promotion_during_a_reload_gives_one_of_both_points(pair: Pair, *, has_s
     with killed_in(Standby, "_reach") if has_switched else killed_in(StagedTables, "switch"):
         standby.load(pair.source.latest())
     pair.promote_to(after if has_switched else before)
+
+
+def test_several_processes_load_a_backup_in_parts(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkv.backup.part_saving.PART_BYTES", 100_000)
+    monkeypatch.setattr("zkv.backup.standby.standby.sharing_of", lambda archive, _: sharing_of(archive, 2))
+    for first in range(0, 4_000, 500):
+        pair.old.mput({str(number): random.randbytes(500) for number in range(first, first + 500)})
+    pair.old.put("expiring", "", ttl_s=600)
+    pair.full()
+    pair.old.delete("1")
+    pair.point()
+    assert len(sharing_of(pair.source.latest(), 2).shares.sizes) > 2
+    pair.follower().apply((point := pair.point()).name)
+    pair.promote_to(point)
 
 
 def test_before_the_first_load_the_old_rows_can_serve_again(pair: Pair) -> None:

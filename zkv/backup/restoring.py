@@ -288,11 +288,6 @@ class Restore:
             restore_access(self._client, access, replace=self._replace)
             self._has_restored_users = True
 
-    @property
-    def is_staged(self) -> bool:
-        """Whether the rows go to staged tables, so that all present tables stay until one switch."""
-        return self._staged is not None
-
     def running(self) -> AbstractContextManager[None]:
         """Keep the staged tables during the block, and drop them if it ends before their switch, for good."""
         return nullcontext() if self._staged is None else self._staged.kept(lambda: self._journal.is_open)

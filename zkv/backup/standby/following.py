@@ -83,6 +83,8 @@ class Following:
         self, site: Site, source: Source, note: Callable[[str], None], reached: Callable[[PointName], None]
     ) -> None:
         self._site, self._source, self._note, self._reached = site, source, note, reached
+        self._has_begun = False
+        self._is_sound = False  # no step has failed since the last `take`
         self._search_at_s = self._load_at_s = 0.0
         self._lone_since_s: float | None = None
 
@@ -91,25 +93,30 @@ class Following:
 
         It outlasts each error of the cluster and of the location, except a refusal of its first step.
         """
-        standby, has_begun, is_sound = Standby(self._site, self._source, role.epoch), False, False
+        standby = Standby(self._site, self._source, role.epoch)
         with standby.reporting():
-            while True:
-                try:
-                    if not (is_sound and standby.is_taken) and not self._take(standby, users=users):
-                        return
-                    if must_be_empty and not has_begun:
-                        self._require_empty(standby)
-                    if not has_begun:
-                        self._note_point(standby)
-                    has_begun = is_sound = True
-                    step = self._next_step(standby)
-                    is_sound = False
-                    step()
-                    is_sound = True
-                except (ZkvError, OSError) as error:
-                    if not (has_begun or standby.is_taken or is_temporary(error) or isinstance(error, NotServing)):
-                        raise
-                    self._failed(standby, error)
+            while self._turn(standby, users=users, must_be_empty=must_be_empty):
+                pass
+
+    def _turn(self, standby: Standby, *, users: bool, must_be_empty: bool) -> bool:
+        """Take one step. Returns False if the cluster is no standby any more."""
+        try:
+            if not (self._is_sound and standby.is_taken) and not self._take(standby, users=users):
+                return False
+            if not self._has_begun:
+                if must_be_empty:
+                    self._require_empty(standby)
+                self._note_point(standby)
+            self._has_begun = self._is_sound = True
+            step = self._next_step(standby)
+            self._is_sound = False
+            step()
+            self._is_sound = True
+        except (ZkvError, OSError) as error:
+            if not (self._has_begun or standby.is_taken or is_temporary(error) or isinstance(error, NotServing)):
+                raise
+            self._failed(standby, error)
+        return True
 
     def _take(self, standby: Standby, *, users: bool) -> bool:
         """Become the follower, after another one has fallen silent. Returns False if the cluster is no standby now."""

@@ -92,11 +92,6 @@ class Journal:
         with suppress(TableExists):
             self._client.ask(admin.create_table(TABLE, randbits(62), partitioner="range")).result()
 
-    def drop(self) -> None:
-        """Drop the table, if it exists."""
-        with suppress(NoSuchTable):
-            self._client.ask(admin.drop_table(TABLE)).result()
-
     def state(self) -> State:
         """Return the stored state."""
         stored = None

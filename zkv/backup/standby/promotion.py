@@ -12,9 +12,9 @@ from zkv.backup.owners.claims import Claim, Switch, switch_of
 from zkv.backup.owners.marks import claims_in, cluster_name, switches_in, write_mark
 from zkv.backup.points.segment import Point
 from zkv.backup.points.timeline import shown_time
-from zkv.backup.standby.journal import Journal
+from zkv.backup.standby.journal import TABLE
 from zkv.backup.standby.source import Source
-from zkv.backup.standby.standby import Site, Standby, change_role, role_of
+from zkv.backup.standby.standby import Site, Standby, change_role, drop_tables, role_of
 from zkv.backup.standby.succession import has_writes_of
 from zkv.core.protocol.roles import ClusterRole, RoleKind
 from zkv.errors import InvalidRequest, NotPossible, NotServing, StartError
@@ -45,7 +45,7 @@ def require_point(role: ClusterRole) -> None:
 def finish(site: Site, role: ClusterRole) -> None:
     """Let a sealed standby serve, or complete that, and drop its journal. Raises ZkvError."""
     change_role(site.client, RoleKind.SERVING, role.epoch)
-    Journal(site.client).drop()
+    drop_tables(site.client, lambda name: name == TABLE)
 
 
 class Promotion:

@@ -18,8 +18,9 @@ from zkv.backup.points.stored import PointArchive
 from zkv.backup.points.timeline import PointName
 from zkv.backup.quotas import present_quotas, restore_quotas
 from zkv.backup.restoring import Restore, check
-from zkv.backup.row_writer import RowWriter
 from zkv.backup.selection import Selection
+from zkv.backup.shared_writing import Shared
+from zkv.backup.shares import sharing_of
 from zkv.backup.standby import applying
 from zkv.backup.standby.journal import TABLE, Applying, Clocks, Copy, Journal, Reloading, State, copy_of
 from zkv.backup.standby.source import Source
@@ -32,6 +33,7 @@ from zkv.core.client import admin, roles
 from zkv.core.client.steps import result_of
 from zkv.core.protocol.quotas import Quota
 from zkv.core.protocol.roles import ClusterRole, Progress, RoleKind
+from zkv.core.staged_names import staged
 from zkv.errors import NoSuchTable, NotServing, ZkvError
 from zkv.ids import TableId
 
@@ -41,10 +43,10 @@ _VERSIONS_APART: Final = 2**30  # a raise puts the versions much further above t
 
 
 class Site(NamedTuple):
-    """The ways to one cluster: a client, a function that connects one for a load, and the timeout of a request."""
+    """A client of one cluster, its address for the further clients of a load, and the timeout of a request."""
 
     client: zkv.Client
-    connect: Callable[[], CallbackClient]
+    address: str
     timeout_s: float
 
 
@@ -57,6 +59,14 @@ def change_role(client: zkv.Client, kind: RoleKind, epoch: int) -> None:
     """Change the role, if it still has this epoch, and wait until all shards have it. Raises ZkvError."""
     client.ask(roles.act_as_follower(0)).result()
     client.ask(roles.change_role(kind, epoch, _nonce())).result()
+
+
+def drop_tables(client: zkv.Client, is_dropped: Callable[[str], object]) -> None:
+    """Drop the tables with such names together. Raises ZkvError."""
+    names = [info.name for info in client.shard_map().tables if is_dropped(info.name)]
+    for drop in [client.ask(admin.drop_table(name)) for name in names]:
+        with suppress(NoSuchTable):
+            drop.result()
 
 
 def _nonce() -> int:
@@ -75,7 +85,7 @@ class Standby:
         self.problem = ""
         self.state = State()
         self.is_taken = False
-        self._client, self._connect, self._timeout_s = site
+        self._client, self._address, self._timeout_s = site
         self._source = source
         self._journal = Journal(site.client)
         self._nonce = _nonce()  # stays until a change of the epoch has a reply, so that its repetition is recognised
@@ -112,13 +122,17 @@ class Standby:
             self._reach(begun.copy if has_switched else stored.whole)
         if self.state.whole is not None:
             self._tidy(self.state.whole)
+        else:
+            drop_tables(self._client, staged)  # no load continues a restore whose rows have aged or changed
 
     def load(self, archive: PointArchive) -> None:
         """Replace all tables by those of a point. If staged tables are possible, the last point stays until then."""
         copy = copy_of(*self._source.described(archive.point), users=self.state.users)
         selection = Selection([table.name for table in copy.tables])
-        checked = check(archive, selection, lambda rows: None, users=False)._replace(quotas=[])
-        job = Restore(self._client, checked, self._timeout_s, replace=True)
+        sharing, way = sharing_of(archive, None), (self._address, self._timeout_s, self.epoch)
+        checked = check(archive, selection, lambda rows: None, users=False, sharing=sharing)._replace(quotas=[])
+        shared = None if sharing is None else Shared(sharing, partial(_client, *way), partial(_driver, *way))
+        job = Restore(self._client, checked, self._timeout_s, replace=True, shared=shared)
         self._set_users(copy)
         if job.is_staged and self.state.whole is not None:
             self._save(replace(self.state, begun=Reloading(copy, tuple(self._table_ids().values()))))
@@ -126,11 +140,9 @@ class Standby:
             self._reach(None)
         with job.running():
             job.prepare_tables()
-            with self._connect() as driver:
-                driver.run(result_of(roles.act_as_follower(self.epoch)))
-                driver.wait_for_space(lambda: False)
+            with _driver(*way) as driver:
                 driver.ready()
-                job.write(archive, RowWriter(driver, lambda: False), lambda rows: None)
+                job.write(archive, job.row_writer(driver, bool), lambda rows: None)
         self._reach(copy)
         self.report()
         self._tidy(copy)
@@ -231,10 +243,7 @@ class Standby:
         self._set_quotas(copy)
 
     def _drop_all_but(self, kept: set[str]) -> None:
-        names = sorted(self._table_ids().keys() - kept - {TABLE})
-        for drop in [self._client.ask(admin.drop_table(name)) for name in names]:
-            with suppress(NoSuchTable):
-                drop.result()
+        drop_tables(self._client, lambda name: name not in kept and name != TABLE)
 
     def _set_users(self, copy: Copy) -> None:
         if copy.access is not None:
@@ -254,6 +263,19 @@ class Standby:
     def _save(self, state: State) -> None:
         self._journal.save(state)
         self.state = state
+
+
+def _client(address: str, timeout_s: float, epoch: int) -> zkv.Client:
+    client = zkv.connect(address, timeout_s=timeout_s)
+    client.ask(roles.act_as_follower(epoch)).result()
+    return client
+
+
+def _driver(address: str, timeout_s: float, epoch: int) -> CallbackClient:
+    driver = CallbackClient(address, timeout_s=timeout_s)
+    driver.run(result_of(roles.act_as_follower(epoch)))
+    driver.wait_for_space(bool)
+    return driver
 
 
 def _floor(copy: Copy, now_s: int) -> int:

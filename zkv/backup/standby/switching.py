@@ -9,10 +9,11 @@ from zkv.backup.owners.claims import Switch, successor_of
 from zkv.backup.owners.marks import claims_in, cluster_name, file_of, switches_in, write_mark
 from zkv.backup.points.follower import Follower, Settings
 from zkv.backup.points.timeline import PointName, shown_time
-from zkv.backup.standby.journal import Journal
+from zkv.backup.standby.journal import TABLE
 from zkv.backup.standby.source import Source
-from zkv.backup.standby.standby import Site, change_role, role_of
+from zkv.backup.standby.standby import Site, change_role, drop_tables, role_of
 from zkv.core.protocol.roles import RoleKind
+from zkv.core.staged_names import staged
 from zkv.errors import InvalidRequest, NotPossible, ZkvError
 
 _UNFINISHED = "the cluster may refuse writes: repeat the command, or run `zkv standby undo`"
@@ -63,7 +64,7 @@ def undo(site: Site, location: Location | None, note: Callable[[str], None], *, 
     elif role.kind is RoleKind.SWITCHED:
         note("zkv: the location still shows the switch: repeat this command with it, once it can be reached")
     change_role(site.client, RoleKind.SERVING, role.epoch)
-    Journal(site.client).drop()
+    drop_tables(site.client, lambda name: name == TABLE or (role.kind is RoleKind.STANDBY and staged(name)))
 
 
 def _withdraw(location: Location, cluster: str, *, force: bool) -> None:

@@ -5,7 +5,6 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -22,9 +21,9 @@ from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
 from zkv.cli.backups.backup_points import log_line
 from zkv.cli.render import is_terminal, note, print_json, show_fields
-from zkv.client.callback_client import CallbackClient
 from zkv.client.loading import LoadingClient
 from zkv.core.protocol.roles import RoleKind
+from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, tune_malloc
 
 app = typer.Typer(
     no_args_is_help=True,
@@ -57,6 +56,7 @@ def follow(
     Example: zkv standby follow backups/ --replace
     """
     location = _location(path, encryption_key)
+    tune_malloc(SERVER_MMAP_THRESHOLD_BYTES)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with _site(address, timeout) as site:
         role = role_of(site.client)
@@ -189,7 +189,7 @@ def undo(
 @contextmanager
 def _site(address: str, timeout_s: float) -> Iterator[Site]:
     with LoadingClient(address, timeout_s, lambda: False) as client:  # never that of a shell: it gets a token
-        yield Site(client, partial(CallbackClient, address, timeout_s=timeout_s), timeout_s)
+        yield Site(client, address, timeout_s)
 
 
 def _location(path: str, encryption_key: str | None) -> Location:

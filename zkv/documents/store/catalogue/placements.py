@@ -31,7 +31,7 @@ from zkv.documents.store.layout import limits, requests
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import name_key
 from zkv.documents.store.layout.requests import Steps
-from zkv.errors import AccessDeniedError, InvalidRequest, NoSuchTable, OutOfDiskSpace, QuotaExceeded
+from zkv.errors import AccessDeniedError, InvalidRequest, NoSuchTable, NotServing, OutOfDiskSpace, QuotaExceeded
 
 # The values of a record. Each forbids a new shared collection. The last two count only while one exists.
 USED: Final = b"u"  # a tenant has got the name without an app; an existing shared collection stays shared
@@ -132,7 +132,7 @@ def record_use(namespace: Namespace, placements: "Placements | None") -> Steps[N
 def record_all_names(app: str) -> Steps[frozenset[str]]:
     """Search all tenants, record their names if this client can write, and return them."""
     names = (yield from names_in_tenants(app, is_sample=False)).found
-    with suppress(AccessDeniedError, OutOfDiskSpace, QuotaExceeded):
+    with suppress(AccessDeniedError, NotServing, OutOfDiskSpace, QuotaExceeded):
         yield from record_names(app, names)
         yield from requests.written([Put(searched_key(app), b"")])
     return names
@@ -274,7 +274,7 @@ class Placements(NamedTuple):
             try:
                 if (yield from stored.change(PER_TENANT if stored.shared is None else ADOPTED)):
                     break
-            except AccessDeniedError, OutOfDiskSpace:
+            except AccessDeniedError, NotServing, OutOfDiskSpace:
                 if creates:
                     raise
                 break

@@ -23,12 +23,12 @@ from zkv.documents.store.layout.collection import GUARD_FIELDS, Collection, Inde
 from zkv.documents.store.layout.keys import DECLARED
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.planning.other_forms import usual_guard_indexes
-from zkv.errors import AccessDeniedError, NoSuchTenant, OutOfDiskSpace, QuotaExceeded, ZkvError
+from zkv.errors import AccessDeniedError, NoSuchTenant, NotServing, OutOfDiskSpace, QuotaExceeded, ZkvError
 
 _MANY_DOCUMENTS: Final = 200  # no request waits until so many are indexed
 _UNASKED: Final = "unasked "  # before the name in a key of `Form.postponed`: no query has needed this index yet
 _LACKED: Final = DECLARED + b"guard "  # before the name in the key of a record; its value is the deviation's path
-_CANNOT_WRITE: Final = (AccessDeniedError, DocumentError, NoSuchTenant, OutOfDiskSpace, QuotaExceeded)
+_CANNOT_WRITE: Final = (AccessDeniedError, DocumentError, NoSuchTenant, NotServing, OutOfDiskSpace, QuotaExceeded)
 
 
 def build_guard_index(

@@ -78,8 +78,8 @@ def make_plans(
     for own_plan in OWN_PLANS:
         if (own := own_plan(collection, spec, sort, hint, collation)) is not None:
             is_open = has_limit and may_follow_order(own, spec, sort)
-            others = _choices(without_hidden(collection.indexes), spec, sort, collation) if is_open else []
-            return [own, *[one.plan for one in others if one.plan.is_sorted]]
+            rivals = _choices(without_hidden(collection.indexes), spec, sort, collation) if is_open else []
+            return [own, *[one.plan for one in rivals if one.plan.is_sorted]]
     if hint or NATURAL in sort:
         plans = [_prescribed_plan(collection, spec, sort, hint, collation)]
     else:

@@ -52,7 +52,7 @@ def _closest(
     search = reordering(matches.query)
     head = [0] * inside if search is None else distances(search, best, inside)
     found: list[float] = [*head, *[inf] * (len(best) - inside)]
-    order = sorted(filter(least.__le__, zip(found, range(len(best)), strict=True)))
+    order = sorted([one for one in zip(found, range(len(best)), strict=True) if one >= least])
     return [(distance, best[place]) for distance, place in order[: size + 1]]
 
 

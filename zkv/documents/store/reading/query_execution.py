@@ -241,6 +241,8 @@ class Matches(PlanChoice):
         self._skip, self._left = self._query.skip, self._query.limit or None
         self._gain, self._matched = None, 0
         self._page_rows, self._progress = limits.FIRST_PAGE_ROWS, None
+        if self._search is not None and self._left is not None:  # the test of a text costs more than its read
+            self._page_rows = min(self._page_rows, 3 * (self._skip + self._left))
         if self._contest is not None:
             self._contest.begin_again()
             self._progress = Progress(self._sort_key)
@@ -458,7 +460,7 @@ class Matches(PlanChoice):
             return (yield from self._sort_by_score(self._search, most))
         assert self._ties is not None
         found, prefilter = SortedDocuments(most, self._state.disk), SortPrefilter(self._query, most)
-        if self._search is not None:  # the test of a text costs more than its read, so few documents get it
+        if self._search is not None:
             self._before_filter = SortPrefilter(self._query, most, self._is_result)
         while not self.is_finished:
             page = prefilter.candidates((yield from self._filtered_page(limits.PAGE_ROWS)))

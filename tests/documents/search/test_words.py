@@ -12,7 +12,7 @@ import pytest
 from tests.documents.search.scripts import DIFFERENT, FORMS, SAME, drawn_text
 from zkv.documents.search import table
 from zkv.documents.search.letters import kinds, lower
-from zkv.documents.search.vocabulary import line, search_vocabulary
+from zkv.documents.search.vocabulary import line, search_vocabulary, sequences
 from zkv.documents.search.words import is_stop_word, runs
 from zkv.documents.text.fields import Text, TextFields, vocabulary
 from zkv.documents.text.search import TextSearch, search_filter, search_of, with_search
@@ -121,6 +121,15 @@ def test_both_rules_give_plain_words_the_same_scores(repeats: int) -> None:
     differing = {term for term, score in shared.scores.items() if own.scores.get(term) != score}
     assert differing == {"invoic", "invoice_id"}
     assert max(own.scores[word.term] for word in own.words if is_stop_word(word)) < min(shared.scores.values()) / 10
+
+
+def test_the_shortcuts_of_a_vocabulary_find_the_words_of_the_rule() -> None:
+    rng = random.Random(0)
+    for _ in range(200):
+        text = unicodedata.normalize(rng.choice(FORMS), drawn_text(rng)[0])
+        found, texts = list(runs(text, "english")), [Text(text, "english", 1)]
+        assert search_vocabulary(texts).words == {one.word for run in found for one in run.indexed}, text
+        assert line(texts).split(" \n")[:-1] == list(dict.fromkeys(sequences(found))), text
 
 
 @pytest.mark.slow

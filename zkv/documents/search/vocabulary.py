@@ -9,19 +9,19 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from itertools import batched, chain
-from operator import itemgetter
+from operator import add, itemgetter
 from typing import Final, NamedTuple
 
 from zkv.documents.meter import each, tick
 from zkv.documents.search.letters import folded
-from zkv.documents.search.words import STOP, Run, runs, whole_word
+from zkv.documents.search.words import STOP, Run, runs, unspaced_letters, whole_word
 from zkv.documents.text import words as text_words
 from zkv.documents.text.fields import Text, Vocabulary, term_scores
 from zkv.documents.text.words import Word
 
 _STOP_WORD_FACTOR: Final = 1 / 32
-# No word of either rule goes across the other ASCII signs and spaces. So the pieces between them can be read alone.
-_PIECE: Final = re.compile(r"[^\t-\r -&(-,./:-@\[-^`{-~]+")
+# No word of either rule goes across these signs and spaces. So the pieces between them can be read alone.
+_PIECE: Final = re.compile(r"[^\t-\r -&(-,./:-@\[-^`{-~\u3000-\u3002\u300c-\u300f\uff01\uff0c\uff1a\uff1f]+")
 _MAY_BE_CODE: Final = re.compile(r"(?<!\S)[a-z]*+[^\sa-z]\S*", re.ASCII)
 _TICK_CHARACTERS: Final = 16 * 1024
 _TICK_PIECES: Final = 1_024
@@ -54,6 +54,11 @@ class _Pieces(dict[str, _Piece]):
             word = whole_word(piece, self._language)
             terms, words, length, spelled = [word.term], {word}, len(of_text), f" {word.spelling}"
             in_order = f" {word.term.removesuffix(STOP)}", spelled, spelled
+        elif letters := unspaced_letters(piece):  # and one for most of Chinese, Japanese, Korean and Thai
+            terms = [*map(add, letters, each(letters[1:])), letters[-1]]
+            words = {Word(term, term, False) for term in each(terms)}
+            length, spelled = len(of_text) + len(letters) - 1, " ".join(["", *letters])
+            in_order = spelled, spelled, spelled
         else:
             found = list(runs(piece, self._language))
             terms, words, length, in_order = [], set(), len(of_text), sequences(found)

@@ -26,7 +26,8 @@ STOP: Final = "!"  # the term of a stop word is its spelling and this, so that n
 # These patterns read the kinds of the characters. Digits belong to the word of any script with spaces.
 _SCRIPT: Final = f"[{FIRST_SCRIPT}-\uffff]"
 _PART: Final = rf"(?={DIGIT}|{_SCRIPT})[{DIGIT}{MARK}]*+(?:(?P<script>{_SCRIPT})(?:(?P=script)|[{DIGIT}{MARK}])*+)?"
-_TOKEN: Final = re.compile(f"(?P<part>{_PART})|(?P<unspaced>{UNSPACED}[{UNSPACED}{MARK}{BREAK}]*+)|{SIGN}")
+_UNSPACED: Final = re.compile(f"{UNSPACED}[{UNSPACED}{MARK}{BREAK}]*+")
+_TOKEN: Final = re.compile(f"(?P<part>{_PART})|(?P<unspaced>{_UNSPACED.pattern})|{SIGN}")
 _JOINT: Final = re.compile(f"[{JOINER}{BREAK}]{MARK}*")
 _LETTER: Final = re.compile(f"{UNSPACED}{MARK}*")
 _CACHED_LENGTH: Final = 40  # of a word
@@ -78,6 +79,15 @@ def whole_word(letters: str, language: str) -> Word:
     return _word(lower(letters, language), language)
 
 
+def unspaced_letters(text: str) -> list[str]:
+    """Return the terms of the parts if the text is one run without spaces, and otherwise nothing. This is quicker."""
+    known = kinds(text)
+    if not _UNSPACED.fullmatch(known):
+        return []
+    letters = [text[one.start() : one.end()] for one in _LETTER.finditer(known)] if known.strip(UNSPACED) else text
+    return [word.term for letter in each(letters) for word in _normal_letters(letter)]
+
+
 def is_stop_word(word: Word) -> bool:
     """Return whether a word of a run is a stop word. Its field `is_stop_word` is False, because an index has it."""
     return word.term.endswith(STOP)
@@ -110,11 +120,7 @@ def _spaced(text: str, spans: list[tuple[int, int]], language: str) -> Run:
 
 
 def _unspaced(text: str, spans: list[tuple[int, int]]) -> Run:
-    parts = [
-        Placed(word, start, end)
-        for start, end in each(spans)
-        for word in (_cached_letters if end - start <= _CACHED_LENGTH else _letters)(text[start:end])
-    ]
+    parts = [Placed(word, start, end) for start, end in each(spans) for word in _normal_letters(text[start:end])]
     pairs = [Placed(_as_it_is(a.word.term + b.word.term), a.start, b.end) for a, b in pairwise(each(parts))]
     return Run(parts, pairs, is_unspaced=True)
 
@@ -126,6 +132,10 @@ def _letters(letter: str) -> tuple[Word, ...]:
 
 
 _cached_letters: Final = lru_cache(maxsize=10_000)(_letters)
+
+
+def _normal_letters(letter: str) -> tuple[Word, ...]:
+    return _cached_letters(letter) if len(letter) <= _CACHED_LENGTH else _letters(letter)
 
 
 def _word(letters: str, language: str) -> Word:

@@ -145,6 +145,7 @@ nav:
           - internals/rules/redis.md
           - internals/rules/backups.md
           - internals/rules/tenants.md
+          - internals/rules/roles.md
           - internals/rules/reports.md
           - internals/rules/copies.md
       - internals/time-outs.md

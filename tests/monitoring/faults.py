@@ -8,7 +8,8 @@ from msgspec import structs
 
 from tests.core.coordinator.fake_cluster import FakeCluster, serving_cluster
 from tests.monitoring.clusters import NODES, answers_of, gateway, samples, state_with
-from zkv.core.shardmap.messages import NodeInfo, NodeState
+from zkv.core.shard.roles import RoleKind, ShardRole
+from zkv.core.shardmap.messages import NodeInfo, NodeState, with_finished
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.problem_kinds import Kind
 from zkv.monitoring.task_problems import TaskProblem
@@ -85,6 +86,15 @@ def placed(layout: str, *, replicas: int = 3, balance: bool = True, down: str = 
         tuning = structs.replace(old.tuning, balance=balance)
         reports.map = structs.replace(old, nodes=tuple(nodes), shards=tuple(shards), tables=tables, tuning=tuning)
         reports.answers |= {node.node: None if node.node == down else status for node in nodes}
+
+    return change
+
+
+def has_role(kind: RoleKind, *, contact_s: int = 0, lag_s: int | None = 5, problem: str = "") -> Change:
+    def change(reports: Reports) -> None:
+        reports.map = with_finished(reports.map, 11, ShardRole(1, kind, 7))
+        progress = {"point_ms": 0 if lag_s is None else -1_000 * lag_s, "every_ms": 5_000, "problem": problem}
+        reports.answers[LEADER].update(progress=progress, follower_contact_ms=-1_000 * contact_s)
 
     return change
 
@@ -167,6 +177,11 @@ FAULTS = [
     Fault(Kind.BACKUP_OVERDUE, says(LEADER, backups={"full": -27 * 3_600}), "ZkvBackupTooOld"),
     Fault(Kind.BACKUP_OVERDUE, says(LEADER, backups={"continuous": -901}), "ZkvContinuousBackupStalls"),
     Fault(Kind.BACKUP_OVERDUE, says(LEADER, backups={"partial": 0}, uptime_s=27 * 3_600), "ZkvNoBackup", 27 * 60),
+    Fault(Kind.STANDBY_STALLS, has_role(RoleKind.STANDBY, contact_s=61), "ZkvStandbyStalls"),
+    Fault(Kind.STANDBY_STALLS, has_role(RoleKind.STANDBY, lag_s=76), "ZkvStandbyStalls"),
+    Fault(Kind.STANDBY_STALLS, has_role(RoleKind.STANDBY, problem="the location is missing"), "ZkvStandbyStalls"),
+    Fault(Kind.STANDBY_STALLS, has_role(RoleKind.STANDBY, lag_s=None)),
+    Fault(Kind.SWITCHED, has_role(RoleKind.SWITCHED)),
     Fault(Kind.DROP_WAITS, says(LEADER, waiting_drops={"old": "shard 9 has no leader"})),
     Fault(Kind.TTL_UNSERVED, lambda reports: reports.fields.update(unserved_ttl=["shop.carts"])),
     Fault(Kind.JOBS_UNSERVED, _task_has(Kind.JOBS_UNSERVED), "ZkvJobsUnserved"),

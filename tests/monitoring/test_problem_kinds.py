@@ -9,8 +9,9 @@ import typer
 
 from tests.core.coordinator.fake_cluster import FakeCluster
 from tests.monitoring.alert_rules import ROOT
-from tests.monitoring.faults import DAY_S, FAULTS, LEADER, Change, Fault, Reports, gateway_says, placed, says
+from tests.monitoring.faults import DAY_S, FAULTS, LEADER, Change, Fault, Reports, gateway_says, has_role, placed, says
 from zkv.cli.cluster import health
+from zkv.core.shard.roles import RoleKind
 from zkv.gateway.dashboard.overview_stream import picture_of
 from zkv.monitoring.cluster_state import state_of
 from zkv.monitoring.majorities import majority_problems, majority_risks
@@ -50,6 +51,7 @@ HARMLESS = {
     "backup after a failed job": says(LEADER, backups={"full": -5}, backup_job_failed_s=-9),
     "failure long ago": says(LEADER, backups={"full": 0}, backup_failed_s=-8 * DAY_S),
     "ended continuous backup": says(LEADER, backups={"full": 0, "continuous": -8 * DAY_S}),
+    "standby that follows": has_role(RoleKind.STANDBY),
     "retried scrub": says("n1", scrub_overdue_s=700),
     "old damage": says("n1", damage_age_s=2 * DAY_S),
     "valid certificate": gateway_says(certificate_expiry_s=15 * DAY_S),

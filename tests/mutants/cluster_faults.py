@@ -354,8 +354,8 @@ FAULTS = (
         (
             Edit(
                 _STATE_MACHINE,
-                "        if self.merging.state.frozen is not None:\n            return Rejected",
-                "        if False:\n            return Rejected",
+                "        if self.merging.state.frozen is not None:\n            return rejections",
+                "        if False:\n            return rejections",
             ),
         ),
         seeds=200,

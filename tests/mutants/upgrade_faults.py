@@ -30,8 +30,8 @@ FAULTS = (
     _fault(
         "finished protocol is not stored",
         "core/coordinator/state/state.py",
-        "state.map.finished = finished",
-        "pass",
+        "state.map.finished, state.map.role = finished, role",
+        "state.map.role = role",
         _COORDINATOR,
     ),
     _fault(

@@ -6,9 +6,14 @@ from tests.sim.lost_machines import Machines
 from zkv.core.client import admin, operations, roles
 from zkv.core.client.request import WRITE, AtomicRequest
 from zkv.core.protocol.quotas import WhenFull
-from zkv.core.protocol.roles import Progress, RoleKind
+from zkv.core.protocol.roles import ApplyRole, Progress, RoleKind
 from zkv.core.shard.atomic_batch import RaiseClock
+from zkv.core.shard.roles import ShardRole
 from zkv.errors import NotPossible, NotServing, Timeout
+from zkv.lab.sim.crossed import matrix
+from zkv.lab.sim.crossed.roles import ROLES
+from zkv.lab.sim.plan import Plan
+from zkv.lab.sim.run import simulate
 
 STANDBY, SWITCHED, SERVING = RoleKind.STANDBY, RoleKind.SWITCHED, RoleKind.SERVING
 
@@ -67,10 +72,12 @@ def test_only_the_current_follower_uses_a_standby() -> None:
     assert site.call(roles.role())[:4] == (SERVING, second + 1, 7, Progress("p1", 5))
 
 
+@pytest.mark.rule(120)
 def test_a_switched_cluster_serves_only_reads_until_the_switch_is_undone() -> None:
     site = small()
     site.put("a")
     epoch = change(site, SWITCHED)
+    assert all(one.machine.role.epoch == epoch for one in site.nodes[0].host.hosted.values())
     assert change(site, SWITCHED) == epoch
     assert site.has("a")
     assert is_refused(site, operations.put("b", "v", table="t"))
@@ -121,6 +128,18 @@ def test_a_quota_of_a_standby_neither_evicts_nor_refuses() -> None:
     assert not site.has(*keys, table="u")
 
 
+@pytest.mark.rule(120)
+def test_a_write_behind_the_role_in_the_log_is_refused() -> None:
+    site = small()
+    site.put("a")
+    (info,), (node,), results = site.shards(), site.nodes, []
+    node.node.service.roles.order(ApplyRole(info.shard, ShardRole(1, SWITCHED)))
+    node.wake()
+    site.client.send_admin(operations.put("b", "v", table="t"), 1_000, results.append)
+    site.until(lambda: results)
+    assert type(results[0]) is NotServing
+
+
 @pytest.mark.slow
 def test_a_switch_is_not_answered_while_a_leader_without_coordinators_can_write() -> None:
     site = Machines()
@@ -137,3 +156,11 @@ def test_the_role_outlasts_the_loss_of_all_coordinators() -> None:
     site.run_for(10_000)
     assert site.call(roles.role())[:3] == (STANDBY, epoch, 7)
     site.put("a")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("event", [matrix.LEADER_CHANGE, matrix.MERGE, matrix.MOVE, matrix.QUOTA])
+def test_no_refused_client_changes_a_row_amid_faults(event: str) -> None:
+    report = simulate(1, Plan(crossed=True, include=(ROLES, matrix.SPLIT, event)))
+    assert report.failures == []
+    assert all(report.outcomes[what] for what in ("writes", "refusals", "serving"))

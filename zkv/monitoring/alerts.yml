@@ -129,10 +129,17 @@ groups:
       - alert: ZkvNoBackup
         expr: >-
           count by (job) (zkv_up) unless on (job) zkv_backup_last_success_timestamp_seconds{kind!="partial"}
+          unless on (job) zkv_role{role="standby"}
         for: 26h
         labels: {severity: warning}
         annotations:
           summary: "The cluster has no record of a backup of all tables. Schedule `zkv backup`."
+      - alert: ZkvStandbyStalls
+        expr: max by (job) (zkv_standby_lag_seconds) and on (job) zkv_problems{kind="standby_stalls"} > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby does not follow, and is {{ $value | humanizeDuration }} behind. `zkv health` says why."
       - alert: ZkvJobsUnserved
         expr: max by (job, app, queue, task) (zkv_task_problem{kind="jobs_unserved"}) > 0
         for: 5m

@@ -12,6 +12,7 @@ import msgspec
 from zkv.core.client.steps import Steps
 from zkv.core.cluster_clock import Reading, median_s, readings_in
 from zkv.core.shard.descriptor import ShardDescriptor
+from zkv.core.shard.roles import RoleKind
 from zkv.core.shardmap.messages import MapSnapshot, NodeAdminState, NodeInfo, Partitioner, TableInfo
 from zkv.core.shardmap.partitioner import HASH_SLOTS
 from zkv.core.shardmap.shard_map import ShardMap
@@ -137,6 +138,11 @@ class ClusterState:
         """Return the largest size in bytes that a replica of the shard reports, or None if none has reported one."""
         sizes = [status.shards[str(shard)].bytes for status in self.statuses.values() if str(shard) in status.shards]
         return max(sizes) if sizes and max(sizes) >= 0 else None
+
+    @property
+    def serves(self) -> bool:
+        """Whether the role of the cluster lets gateways and workers write."""
+        return self.map.role.kind is RoleKind.SERVING
 
     @property
     def has_coordinator(self) -> bool:
@@ -346,6 +352,8 @@ def with_gateways(state: ClusterState) -> Steps[ClusterState]:
     running gateways could not report then, and would seem to be down.
     """
     table = state.map.table(TABLE)
+    if not state.serves:
+        return state
     if table is None:
         return replace(state, gateways=[])
     if not all(map(state.live.takes_writes, state.map.shards_of(table.table))):

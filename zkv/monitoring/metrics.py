@@ -10,6 +10,7 @@ from zkv.monitoring.gateways import Gateway
 from zkv.monitoring.problem_kinds import Kind
 from zkv.monitoring.problems import find_problems
 from zkv.monitoring.queues import QueueStatus
+from zkv.monitoring.standby import lag_s
 
 
 def add_cluster(metrics: Metrics, statuses: Mapping[str, Status | None], state: ClusterState) -> None:
@@ -30,6 +31,10 @@ def add_cluster(metrics: Metrics, statuses: Mapping[str, Status | None], state: 
     counts = Counter(problem.kind for problem in find_problems(state))
     for kind in Kind:  # also those with 0, so that a missing metric means that the problems are unknown
         metrics.add("zkv_problems", "gauge", "Problems that `zkv health` lists.", counts[kind], kind=kind.label)
+    meaning = "1 for the role of the cluster: serving, standby or switched."
+    metrics.add("zkv_role", "gauge", meaning, 1, role=state.map.role.kind.name.lower())
+    if (lag := lag_s(state)) is not None:
+        metrics.add("zkv_standby_lag_seconds", "gauge", "The age of the last whole point of a standby.", round(lag, 1))
     for kind, app, queue, task in state.tasks:
         meaning = "1 for a task that has due jobs and no worker, or new dead letters. Other tasks are absent."
         metrics.add("zkv_task_problem", "gauge", meaning, 1, kind=kind.label, app=app, queue=queue, task=task)

@@ -17,7 +17,7 @@ class Kind(Enum):
     """A kind of problem. `label` names it in metrics and JSON. `zkv health` lists the kinds in this order.
 
     A kind that `fails` makes `zkv health` fail, which stops a rolling restart. So it must mean that clients are not
-    served, or that a further stop is unsafe. All other kinds are warnings.
+    served, that a further stop is unsafe, or that a standby cannot take over. All other kinds are warnings.
     """
 
     NO_LEADER = "no_leader", _FAILURE, f"start the processes that are down; {RECOVERY_ADVICE}"
@@ -32,6 +32,8 @@ class Kind(Enum):
     ZONE_MAJORITY = "zone_majority", _FAILURE, "keep the zone running until the moves in `zkv operators` end"
     MACHINE_MAJORITY = "machine_majority", _FAILURE, "keep the machine running until the moves in `zkv operators` end"
     CERTIFICATE_EXPIRED = "certificate_expired", _FAILURE, "renew its files"
+    STANDBY_STALLS = "standby_stalls", _FAILURE, "start `zkv standby follow`, or see its log"
+    SWITCHED = "switched", _WARNING, "make it a standby or undo the switch; see `zkv standby status`"
     CERTIFICATE_EXPIRES = "certificate_expires", _WARNING, "renew its files"
     CERTIFICATE_REFUSED = "certificate_refused", _WARNING, "correct the files before the gateway restarts"
     LASTING_MAJORITY = "lasting_majority", _WARNING, "run `zkv tune --balance on`, or `zkv operators move`"

@@ -13,6 +13,7 @@ from zkv.monitoring.problem_kinds import Kind, Problem
 from zkv.monitoring.process_problems import process_problems
 from zkv.monitoring.process_status import CoordinatorStatus
 from zkv.monitoring.shard_problems import shard_problems
+from zkv.monitoring.standby import role_problems
 from zkv.monitoring.task_problems import task_problems
 from zkv.monitoring.ttl_problems import ttl_problems
 from zkv.monitoring.upgrade_release_checks import mixed_for_s
@@ -30,7 +31,7 @@ def find_problems(state: ClusterState) -> list[Problem]:
     """Return all problems, in the order of their kinds."""
     sources = (shard_problems, majority_problems, process_problems, _quotas, _backups, _releases, ttl_problems)
     found = [problem for source in sources for problem in source(state)]
-    found += task_problems(state.tasks)
+    found += [*task_problems(state.tasks), *role_problems(state)]
     return sorted(found, key=lambda problem: _ORDER[problem.kind])
 
 
@@ -57,7 +58,7 @@ def _quotas(state: ClusterState) -> Iterator[Problem]:
 
 def _backups(state: ClusterState) -> Iterator[Problem]:
     """Name failing or old backups. A cluster without any has time for its first, counted from its oldest process."""
-    if not state.has_coordinator or state.wall_s is None:
+    if not state.has_coordinator or state.wall_s is None or state.map.role.is_standby:
         return
     ages_s = {kind: state.wall_s - saved_s for kind, saved_s in state.coordinator.backups.items() if kind != "partial"}
     if not ages_s:

@@ -123,6 +123,14 @@ class LatencySummary(msgspec.Struct, frozen=True):
     count: int = 0  # of the measurements since the start
 
 
+class FollowerProgress(msgspec.Struct, frozen=True):
+    """The last report of a standby's follower. See `protocol.roles.Progress`."""
+
+    point_ms: int = 0
+    every_ms: int = 0
+    problem: str = ""
+
+
 class CoordinatorStatus(msgspec.Struct, frozen=True):
     """The fields of a coordinator's status that the commands use."""
 
@@ -144,6 +152,8 @@ class CoordinatorStatus(msgspec.Struct, frozen=True):
     backups: dict[str, int] = {}  # the time that the last backup of each kind has saved, in seconds since 1970
     backup_failed_s: int | None = None  # when a continuous backup has last failed
     backup_job_failed_s: int | None = None  # when a job of `zkv backup` has last failed
+    progress: FollowerProgress = FollowerProgress()
+    follower_contact_ms: int = 0  # the time of day of that report, or of the last change of the role
     coordinators: tuple[GroupMember, ...] = ()
     term: int = 0
     map_version: int = 0

@@ -33,7 +33,7 @@ _PAGE_ROWS: Final = 200
 
 def find_task_problems(state: ClusterState, app: str | None = None) -> Steps[list[TaskProblem]]:
     """Search one app, or all, which needs the right to read their whole table. Raises ZkvError."""
-    if state.map.table(apps.TABLE) is None or state.wall_s is None:
+    if state.map.table(apps.TABLE) is None or state.wall_s is None or not state.serves:
         return []
     found: list[TaskProblem] = []
     for name in (yield from _all_apps()) if app is None else [app]:

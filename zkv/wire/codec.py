@@ -35,7 +35,7 @@ from zkv.core.protocol.quotas import (
     UseReport,
     WeightedUseReply,
 )
-from zkv.core.protocol.roles import ApplyRole, RoleAnswer, RoleApplied
+from zkv.core.protocol.roles import RoleAnswer, RoleApplied
 from zkv.core.protocol.scrubbing import ScrubSettings
 from zkv.core.protocol.spreading import SpreadAnswer
 from zkv.core.protocol.tenants import TenantUseRequest
@@ -60,7 +60,7 @@ SessionFrame = m.Hello | m.ClockRequest | m.LossRequest | Login | UserRequest
 ToCoordinator = SessionFrame | m.MapRequest | m.MapAnswer | m.StatsRequest | AdminFrame | NodeFrame | GroupFrame
 RegisterReply = m.Registered | m.RegisteredAgain | m.RegisterRefused | RecoveryNotice
 NodeReply = RegisterReply | m.HeartbeatAck | m.MapAnswer | PolicyAnswer | NotLeader | SettingsCopy
-FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | ApplyRole | _QuotaReply | ScrubSettings | ElectionSetting
+FromCoordinator = NodeReply | m.MapRequest | m.NodeCommand | _QuotaReply | ScrubSettings | ElectionSetting
 _Answer = m.StatusAnswer | m.PlanAnswer | QuotaAnswer | SpreadAnswer | PolicyAnswer | RoleAnswer
 AdminReply = m.AdminOk | m.AdminError | _Answer | NotLeader
 _Replies = ReplyFrame | TimedReplyFrame

@@ -13,7 +13,7 @@ from zkv.client.runners import run
 from zkv.client.tasks.definitions import AppTasks
 from zkv.client.tasks.task import TaskAttributes
 from zkv.core.apps.queues.source import OUTAGE_PAUSE_S
-from zkv.core.client.retry_policy import is_temporary
+from zkv.core.client.retry_policy import is_worth_waiting
 from zkv.errors import InvalidRequest, ZkvError
 from zkv.worker.app_program import AppProgram
 from zkv.worker.job_function import JobFunction
@@ -67,7 +67,7 @@ async def when_available_async[T](connect: Callable[[], Awaitable[T]]) -> T:
 
 
 def _require_temporary(error: ZkvError, outage: OutageLog) -> None:
-    if not is_temporary(error):
+    if not is_worth_waiting(error):
         raise error
     outage.warn("the worker waits for the cluster", error)
 

@@ -16,6 +16,7 @@ from zkv.core.apps.start import require_app_name
 from zkv.errors import Timeout, Unavailable
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.problems import all_missing, find_problems, problems, warnings
+from zkv.monitoring.standby import lag_s, role_text
 
 _POLL_S: Final = 0.2
 _Failures = Callable[[ClusterState], list[str]]
@@ -36,6 +37,7 @@ def health(
     Every shard must have a leader and all its copies, and no copy may lag or be damaged. No coordinator or gateway may
     be down, no disk may be full or hang, and no certificate may have expired. No shard may wait for a move that ends
     its majority in one zone or machine. A table with fewer than three replicas still needs each of its nodes.
+    A standby must follow its source.
 
     Prints a line for each problem, with its remedy. Problems that allow a stop, such as a filling disk, are warnings.
     Exit code: 0 if nothing is missing, 1 otherwise, 4 without an answer.
@@ -50,9 +52,12 @@ def health(
     others = [] if strict else warnings(state)
     if as_json:
         found = [{"kind": problem.kind.label, "text": problem.line} for problem in find_problems(state)]
-        print_json({"healthy": not missing, "missing": missing, "warnings": others, "problems": found})
+        role = {} if state.serves else {"role": state.map.role.kind.name.lower(), "lag_s": lag_s(state)}
+        print_json({"healthy": not missing, "missing": missing, "warnings": others, "problems": found} | role)
     else:
         print("\n".join(missing) if missing else "healthy: every shard has a leader and all its copies", flush=True)
+        if state.map.role.is_standby and not missing:
+            print(role_text(state), flush=True)
         for warning in others:
             print(f"warning: {warning}", file=sys.stderr)
         if state.tasks_error:

@@ -24,6 +24,7 @@ from zkv.monitoring.gateways import TABLE
 from zkv.monitoring.lagging_copies import read_until_caught_up
 from zkv.monitoring.problems import all_missing, problems
 from zkv.monitoring.shard_problems import absent_node_lines, shards_of_absent_nodes
+from zkv.monitoring.standby import role_text
 from zkv.monitoring.task_search import find_task_problems
 from zkv.monitoring.upgrade_release_checks import reminder
 
@@ -158,6 +159,7 @@ def _summary(state: ClusterState) -> list[tuple[str, str]]:
     uncounted = f", {totals['shards_not_counted']} shards not counted yet" if totals["shards_not_counted"] else ""
     lines = [
         ("cluster", f"{totals['cluster']}, map version {totals['map_version']}"),
+        *([] if state.serves else [("role", role_text(state))]),
         ("coordinator", _coordinators_text(state.coordinators, has_leader=state.has_coordinator)),
         ("nodes", f"{totals['nodes_up']} up, {totals['nodes_down']} down"),
         ("gateways", _gateways_text(state)),
@@ -300,7 +302,7 @@ def load_whole_state(client: zkv.Client, app: str | None = None) -> ClusterState
     state = read_until_caught_up(lambda: load_cluster_state(client), time.monotonic, time.sleep)
     state = run(client.ask, with_gateways(state), GATEWAYS_S)
     state = run(client.ask, UnservedTtl().added_to(state, time.monotonic()), GATEWAYS_S)
-    if app is not None:
+    if app is not None and state.serves:
         if state.map.table(apps.TABLE) is None or not run(client.ask, stored_queues(app)):
             return replace(state, tasks_error=f"app {app} has no job, worker or schedule; check its name")
         return replace(state, tasks=run(client.ask, find_task_problems(state, app)))

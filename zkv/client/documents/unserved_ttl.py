@@ -22,7 +22,7 @@ class UnservedTtl:
 
     def added_to(self, state: ClusterState, now_s: float) -> Steps[ClusterState]:
         """Return the state with `unserved_ttl`. If the catalogue cannot be read, the last list stays."""
-        if state.map.table(TABLE) is None or not lacks_mongo_gateway(state):
+        if state.map.table(TABLE) is None or not state.serves or not lacks_mongo_gateway(state):
             return state
         if now_s >= self._until_s:
             # Most commands and gateways never need the document store, which takes long to load.

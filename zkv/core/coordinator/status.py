@@ -2,6 +2,8 @@
 
 from collections.abc import Iterable, Mapping
 
+from msgspec.structs import asdict
+
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.reachability import Reachability
 from zkv.core.coordinator.nodes.replica_reports import ReplicaReports
@@ -94,6 +96,7 @@ def coordinator_stats(
     """Return the statistics by name. `messages` counts received messages by type since the start of the process."""
     shard_map = state.map
     reporters = reachability.reporters_by_node()
+    backups = {} if shard_map.role.is_standby else state.backups  # its source makes them
     doubtful = _may_lack_voters(shard_map)
     below, leaderless = set(below_replica_count(shard_map, doubtful)), set(_without_majority(shard_map, doubtful))
     for damaged in reports.damaged_shards(shard_map):
@@ -118,9 +121,11 @@ def coordinator_stats(
         "without_majority": sorted(leaderless),
         "operators": [row._asdict() for row in operator_rows(state, reports)],
         "tuning": tuning,
-        "backups": {kind: time_s for kind, time_s in state.backups.items() if kind not in FAILURES},
+        "backups": {kind: time_s for kind, time_s in backups.items() if kind not in FAILURES},
         "backup_failed_s": state.backups.get(FAILED),
         "backup_job_failed_s": state.backups.get(JOB_FAILED),
+        "progress": asdict(state.role_notes.progress),
+        "follower_contact_ms": state.role_notes.contact_ms,
         "leader_zones": state.leader_zones or {},
         "messages": dict(received),
         "map_requests": received.get("MapRequest", 0),

@@ -1,19 +1,19 @@
 """Executes the coordinator's commands on the replicas of a node. The shard decides (rule 24)."""
 
 from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
-from zkv.core.node.grants.grant_service import GrantService
 from zkv.core.node.merge.merge_driver import MergeDriver
 from zkv.core.node.registration import CoordinatorSession
 from zkv.core.node.repair.last_resort import LastResort
+from zkv.core.node.request_service import RequestService
 from zkv.core.node.shard_closer import ShardCloser
 from zkv.core.node.split_proposer import SplitProposer
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.frames import ReplicaRemoved
+from zkv.core.protocol.roles import ApplyRole
 from zkv.core.raft.membership import find
 from zkv.core.raft.replica import Role
 from zkv.core.shard.roles import ROLE_RECORD, UNTIL_FIRST_ROLE, encode_role
 from zkv.core.shard.state_machine import ShardStateMachine
-from zkv.core.shardmap.map_follower import MapFollower
 from zkv.ids import ShardId
 
 
@@ -27,26 +27,24 @@ class CoordinatorOrders:
         *,
         merges: MergeDriver,
         splits: SplitProposer,
-        grants: GrantService,
+        service: RequestService,
         closer: ShardCloser,
         last_resort: LastResort,
-        follower: MapFollower,
     ) -> None:
         self._host = host
         self._incarnation = registration.identity.incarnation
         self._registration = registration
         self._merges = merges
         self._splits = splits
-        self._grants = grants
+        self._service = service
         self._closer = closer
         self._last_resort = last_resort
-        self._follower = follower
         self._last_line: dict[ShardId, str] = {}  # the last log line about the members of each shard
 
     def execute(self, command: m.NodeCommand) -> str:
         """Execute one command of the coordinator if it still applies. Return a log line, or "".
 
-        A command to close, split or merge a shard is only passed on to the part that does this work.
+        A command to close, split or merge a shard, or to apply a role, is passed on to the part that does this work.
         """
         match command:
             case m.CreateReplica() | m.DropShard() if command.incarnation != self._incarnation:
@@ -55,6 +53,9 @@ class CoordinatorOrders:
                 return self._create(command)
             case m.CloseShard():
                 self._closer.ordered(command)
+                return ""
+            case ApplyRole():
+                self._service.roles.order(command)
                 return ""
             case m.DropShard():
                 return "" if self._must_stay(command) else self._drop(command)
@@ -100,7 +101,7 @@ class CoordinatorOrders:
 
     def _create(self, command: m.CreateReplica) -> str:
         """Create a replica, once (rule 1). In a standby, it serves nothing until its log has the role (rule 120)."""
-        held = self._follower.map
+        held = self._service.follower.map
         metadata = {ROLE_RECORD: encode_role(UNTIL_FIRST_ROLE)} if held is not None and held.role.is_standby else {}
         created = self._host.lifecycle.create(command.replica, command.info, metadata=metadata.items())
         return f"shard {command.info.shard}: replica {command.replica} created" if created else ""
@@ -111,7 +112,7 @@ class CoordinatorOrders:
         Both checks run, because each also starts the work that ends its wait, such as revoking leases.
         """
         replica = command.replica
-        return any([self._merges.awaits_outcome(replica), self._grants.delays_drop(replica)])
+        return any([self._merges.awaits_outcome(replica), self._service.grants.delays_drop(replica)])
 
     def _drop(self, command: m.DropShard) -> str:
         """Delete a replica of a dropped table, unless it is installing a snapshot.

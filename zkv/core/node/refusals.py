@@ -8,12 +8,13 @@ import msgspec
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.protocol.cluster_recovery import RECOVERY_ADVICE
 from zkv.core.protocol.frames import RequestFrame
+from zkv.core.shard import rejections
 from zkv.core.shard.commands import EFFECT_NONE, Reason, Rejected
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.records import ReplicaRecord
 from zkv.core.shard.request_groups import Group
 from zkv.core.shard.roles import role_rejection
-from zkv.core.shard.state_machine import FROZEN, FROZEN_RETRY_MS, ShardStateMachine
+from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.key_texts import keys_text
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import NodeId
@@ -37,10 +38,9 @@ def reject_reason(group: Group, hosted: LocalReplica[ShardStateMachine], machine
     if group.id >= machine.first_checked_id and (refused := role_rejection(machine.role, group)):
         return refused
     if machine.merging.state.frozen is not None:
-        return Rejected(group.id, Reason.UNAVAILABLE, EFFECT_NONE, FROZEN, retry_ms=FROZEN_RETRY_MS)
+        return rejections.frozen(group)
     if group.range_version != machine.descriptor.range_version:
-        newer = local_descriptor(hosted, machine)
-        return Rejected(group.id, Reason.STALE_RANGE, EFFECT_NONE, "the shard's range has changed", descriptor=newer)
+        return rejections.stale_range(group, local_descriptor(hosted, machine))
     return None
 
 

@@ -50,6 +50,8 @@ class RoleEntries:
 
     def run(self) -> list[RoleApplied]:
         """Propose the missing entries, and return a report for each order that is done."""
+        if not self.ordered:
+            return []
         reports: list[RoleApplied] = []
         for shard, wanted in list(self.ordered.items()):
             hosted = self._host.hosted.get(shard)

@@ -11,6 +11,7 @@ from zkv import limits
 from zkv.core.cluster_clock import Reading
 from zkv.core.commit_times import Time
 from zkv.core.message import Message, Report
+from zkv.core.protocol.roles import ApplyRole
 from zkv.core.raft.messages import Member
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shard.merge.entries import Merge
@@ -493,7 +494,7 @@ class PromoteReplica(Message, tag=93, frozen=True, gc=False):
 
 
 ReplicaCommand = CreateReplica | DropShard | ChangeMember | TransferLeader | NotifyRemovedReplica | PromoteReplica
-NodeCommand = ReplicaCommand | SplitShard | MergeShard | CloseShard | DropClosedShard
+NodeCommand = ReplicaCommand | SplitShard | MergeShard | CloseShard | DropClosedShard | ApplyRole
 
 
 class ReplicaDeleted(Message, tag=68, frozen=True, gc=False):

@@ -10,6 +10,7 @@ from zkv.gateway.http import limits
 from zkv.monitoring.cluster_state import ClusterState, Row, ring_share, short_range
 from zkv.monitoring.explanations import Explanations
 from zkv.monitoring.problems import problems
+from zkv.monitoring.standby import role_text
 from zkv.monitoring.task_problems import task_problems
 from zkv.net import machine
 
@@ -65,6 +66,7 @@ def picture_of(state: ClusterState) -> Picture:
         "totals": _selected(state.totals(), _TOTALS),
         "warnings": warnings,
         "gathered": Explanations(state).gathering(state.map.nodes),
+        "role": role_text(state),
         "backup_ages_s": _backup_ages_s(state),
         "nodes": [_selected(row, _NODE) | {"conditions": _conditions(state, row)} for row in state.node_rows()],
         "coordinators": state.coordinator_rows(),

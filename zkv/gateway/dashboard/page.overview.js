@@ -23,7 +23,7 @@ const without = missing => missing.length ? `, without ${missing.join(", ")}` : 
 const keyCount = row => (row.keys_estimated && row.keys != null ? "~" : "") + number(row.keys);
 const stateCell = (state, conditions = []) => [[state, ...conditions].join(", "), state !== "up" || conditions.length ? "state bad" : "state good"];
 
-function showSummary({totals, warnings, gathered, backup_ages_s, nodes, coordinators, gateways, has_all_gateways, operators}) {
+function showSummary({totals, warnings, gathered, role, backup_ages_s, nodes, coordinators, gateways, has_all_gateways, operators}) {
   $("cluster").textContent = `cluster ${totals.cluster}`;
   showWarnings(warnings);
   nodes.sort((one, other) => byName(one.id, other.id));
@@ -32,7 +32,8 @@ function showSummary({totals, warnings, gathered, backup_ages_s, nodes, coordina
   pairs($("totals"), [
     ["nodes up", `${nodes.filter(node => node.state === "up" && node.answers).length} of ${nodes.length}`], ["tables", number(totals.tables)],
     ["shards", number(totals.shards)], ["keys", atLeast(totals.keys, keyCount(totals), totals.shards_not_counted)],
-    ["disk", sum("disk_bytes", bytes)], ["memory", sum("memory_bytes", bytes)], ...backupFigures(backup_ages_s),
+    ["disk", sum("disk_bytes", bytes)], ["memory", sum("memory_bytes", bytes)],
+    ...(role ? [["role", element("span", role, "", {id: "role"})]] : backupFigures(backup_ages_s)),
   ]);
   const slowest = name => nodes.some(node => node[name] != null) ? Math.max(...nodes.map(node => node[name] ?? 0)) : null;
   $("reads").textContent = sum("reads_per_s", number);

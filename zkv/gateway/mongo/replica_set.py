@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 from bson import ObjectId
 
 from zkv.client.aio import AsyncClient
-from zkv.core.client.retry_policy import is_temporary
+from zkv.core.client.retry_policy import is_worth_waiting
 from zkv.core.client.scan import VersionedRow
 from zkv.documents.store.layout.keys import (
     GATEWAY_LIST,
@@ -32,7 +32,7 @@ from zkv.documents.store.layout.keys import (
     TABLE,
 )
 from zkv.documents.store.layout.requests import create_table
-from zkv.errors import ConditionFailed, TableExists, ZkvError
+from zkv.errors import ConditionFailed, NotServing, TableExists, ZkvError
 from zkv.gateway.presence import LEAVE_S, Presence, Renewal
 from zkv.net import machine
 
@@ -131,16 +131,24 @@ class ReplicaSet:
         try:
             await self._join()
         except ZkvError as error:
-            if not is_temporary(error):
+            if not is_worth_waiting(error):
                 raise
             log.warning("mongo: waiting for the cluster: %s", error.what)
+            self._lead_alone_after(error)
             self._presence.run(self._join_later)
 
     async def _join_later(self) -> None:
         while True:
             await asyncio.sleep(_RETRY_S)
-            with suppress(ZkvError):
+            try:
                 return await self._join()
+            except ZkvError as error:
+                self._lead_alone_after(error)
+
+    def _lead_alone_after(self, error: ZkvError) -> None:
+        """A standby elects no primary. Without one, a driver would wait, and never get the error that says so."""
+        if isinstance(error, NotServing) and self._addresses:
+            self.set_topology(self.topology._replace(primary=self._addresses[0]))
 
     def _list_rows(self) -> dict[bytes, bytes]:
         return {self._list_prefix + address.encode(): b"" for address in self._addresses}

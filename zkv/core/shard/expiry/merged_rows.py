@@ -6,10 +6,13 @@ the source was frozen: an older reading would let the rows expire early.
 
 from collections.abc import Iterable, Mapping
 
+from msgspec.structs import replace
+
 from zkv.core.shard.changefeed.records import expiry_of_change, shifted_change
+from zkv.core.shard.expiry.expirations import Expirations
 from zkv.core.shard.expiry.records import CLOCK_RECORD, HIGHEST_RECORD, decode_ms, encode_ms, partition_key_of
 from zkv.core.shard.key_layout import FLAGS_AT, HAS_EXPIRY, expiry_of, with_expiry
-from zkv.core.shard.merge.entries import CopiedRow
+from zkv.core.shard.merge.entries import BeginMerge, CopiedRow, MergeChunk, MergeProgress
 from zkv.core.shard.merge.state import CHANGE, DATA, SESSION
 
 
@@ -35,6 +38,18 @@ def _shifted(kind: bytes, key: bytes, value: bytes, by_ms: int) -> bytes:
     if kind == DATA:
         return with_expiry(value, expiry_of(value) + by_ms) if value[FLAGS_AT] & HAS_EXPIRY else value
     return encode_ms(decode_ms(value) + by_ms) if (kind, key) == (SESSION, HIGHEST_RECORD) else value
+
+
+def by_own_clock(
+    entry: BeginMerge | MergeChunk, copying: MergeProgress | None, own: Expirations
+) -> BeginMerge | MergeChunk:
+    """Return a merge chunk with its rows' remaining times turned into expiry times by the target's clock.
+
+    Any other entry is returned unchanged.
+    """
+    if not isinstance(entry, MergeChunk) or copying is None or copying.merge.number != entry.number:
+        return entry
+    return replace(entry, rows=shifted(entry.rows, own.merge_clock_ms())) if has_expiry_times(entry.rows) else entry
 
 
 def rebased(records: Mapping[bytes, bytes], clock_ms: int, highest_ms: int) -> dict[bytes, bytes]:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 
-from zkv.core.client.retry_policy import is_temporary
+from zkv.core.client.retry_policy import is_worth_waiting
 from zkv.errors import ZkvError
 from zkv.gateway.redis.cluster.other_subscribers import OtherSubscribers, Report, Subscription
 from zkv.gateway.redis.cluster.pubsub import Channels
@@ -66,7 +66,7 @@ class SubscriberReports:
                 is_heard = await self.report_changes()
                 on_progress()
             except ZkvError as error:
-                if not is_temporary(error):
+                if not is_worth_waiting(error):
                     raise
                 await asyncio.sleep(retry_s)
 

@@ -18,6 +18,7 @@ from zkv.lab.sim.crossed.managed_jobs import MANAGED_JOBS, ManagedJobs
 from zkv.lab.sim.crossed.native import last_copy
 from zkv.lab.sim.crossed.native.load import NativeLoad, native_limits
 from zkv.lab.sim.crossed.restored_blocks import RESTORED_BLOCKS, RestoredBlocks
+from zkv.lab.sim.crossed.roles import ROLES, RoleLoad
 from zkv.lab.sim.crossed.scene import Load, Scene
 from zkv.lab.sim.crossed.tenants import TENANTS, TenantLoad, tenant_limits
 from zkv.lab.sim.plan import Plan
@@ -46,6 +47,7 @@ _ON_REQUEST: Final = {  # a run has one of these only if its plan includes that 
     last_copy.LAST_COPY: LoadKind(last_copy.USES, 4, 1, native_limits, last_copy.LastCopyLoad),
     MANAGED_JOBS: LoadKind((MANAGED_JOBS,), 1, 1, app_limits, ManagedJobs),
     RESTORED_BLOCKS: LoadKind((RESTORED_BLOCKS,), 1, 1, native_limits, RestoredBlocks),
+    ROLES: LoadKind((ROLES,), 1, 1, native_limits, RoleLoad),
     SHARD_KEYS: LoadKind((SHARD_KEYS,), 1, 1, gateway_limits, GatewayLoad),
     MIGRATIONS: LoadKind((MIGRATIONS,), 1, 1, gateway_limits, GatewayLoad),
     STREAM_TIMES: LoadKind((STREAM_TIMES,), 1, 1, gateway_limits, GatewayLoad),

@@ -169,6 +169,7 @@ def test_a_range_must_have_one_owner(nodes: AppNodes, prefix: bytes) -> None:
         Put(apps.queues_prefix("shop") + b"mail/e", b""),
         atomic.DeleteOnward(OWN + b"/d1", -1, len(OWN) - 1),
         atomic.RaiseVersion(JOB, 2**62),
+        atomic.RaiseClock(JOB, 1),
         atomic.PutBlock(JOB, pack_block([JOB], [b""]), 1),
     ],
     ids=lambda operation: repr(operation.key),

@@ -66,7 +66,7 @@ from zkv.core.protocol.upgrades import RequireNewClients
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
 from zkv.core.shard.recovery import COUNTER_STEP
-from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
+from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion, role_in
 from zkv.ids import NodeId
 
 BEACON_MS: Final = 1_000  # without changes, the map version is broadcast this often
@@ -326,7 +326,8 @@ class PlacementDriver:
             self.node_registry.forget(node)
             self.speeds.forget(node)
         self.table_sizes.map_changed(command.delta)
-        self._outbox += self.requests.role_changed()
+        if role_in(command.delta).epoch:
+            self._outbox += self.requests.role_changed()
         self._settings.applied(command)
         self._last_deltas = [command.delta]
         self._broadcasts += self._last_deltas

@@ -74,7 +74,6 @@ class AdminRequests:
         self.backups = BackupRequests(state)
         self.roles = RoleRequests(state, dispatcher.roles)
         self._state = state
-        self._epoch = 0  # of the role that has admitted the pending requests
         self._all: tuple[PendingRequests[Any], ...] = (
             self.tables,
             self.drops,
@@ -134,8 +133,7 @@ class AdminRequests:
 
     def role_changed(self) -> list[tuple[bytes, AdminReply]]:
         """After a change of the role, fail the pending changes of data. The new role then decides on their retries."""
-        before, self._epoch = self._epoch, self._state.map.role.epoch
-        of_data = (self.tables, self.drops, self.switches, self.users, self.quotas) if before != self._epoch else ()
+        of_data = (self.tables, self.drops, self.switches, self.users, self.quotas)
         return [error for requests in of_data for error in requests.fail_all("the role of the cluster has changed")]
 
     def fail_all(self, what: str) -> list[tuple[bytes, AdminReply]]:

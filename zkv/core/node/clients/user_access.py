@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from zkv.core.access.changes import without_rates
-from zkv.core.access.rules import AccessPolicy, Right
+from zkv.core.access.rules import CLUSTER, AccessPolicy, Right
 from zkv.core.formats.documents import DOCUMENTS, RIGHTS_PROBE
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.app_rights.app_access import AppAccess
@@ -21,6 +21,7 @@ from zkv.core.shard.changefeed.messages import Changes, ReadChanges
 from zkv.core.shard.commands import ReadGroup, Reason
 from zkv.core.shard.key_layout import KvReader, WriteBatch
 from zkv.core.shard.request_groups import Group
+from zkv.core.shard.roles import FOLLOWER_IDS
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shardmap.map_follower import MapFollower
 from zkv.core.shardmap.recoveries import is_from_before_recovery
@@ -119,6 +120,8 @@ class UserAccess:
         table = shard_map.tables.get(table_id) if shard_map is not None and table_id is not None else None
         if table is None:
             return group if info is None else _UNKNOWN_TABLE
+        if group.id >= FOLLOWER_IDS and not self.clients.rules.permits(user, Right.ADMIN, CLUSTER):
+            return Refusal(Reason.ACCESS_DENIED, no_right(user, Right.ADMIN, CLUSTER))
         right = right_for(group)
         if self.clients.rules.permits(user, right, table.name):
             return group

@@ -43,7 +43,7 @@ def test_each_word_and_prefix_finds_its_text_in_each_normal_form(seed: int) -> N
         for word in words:
             for typed in [*(word[:end] for end in range(1, len(word) + 1)), f"{word} {rng.choice(words)}."]:
                 forms = [unicodedata.normalize(rng.choice(FORMS), one) for one in (typed, text)]
-                assert finds(*forms, language), (forms, language)
+                assert finds(forms[0], forms[1], language), (forms, language)
 
 
 @pytest.mark.parametrize("language", ["english", "none"])

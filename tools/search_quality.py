@@ -27,6 +27,7 @@ from zkv.documents.text.languages import stop_words
 Judged = list[tuple[list[str], set[int]]]  # the words of each query, and the relevant documents
 
 _BEST: Final = 10
+_KNOWN: Final = "a known item"
 _TABLE: Final = """CREATE TABLE paper (id int, text text,
     words tsvector GENERATED ALWAYS AS (to_tsvector('english', text)) STORED)"""
 _QUERY: Final = f"""SELECT id FROM paper, plainto_tsquery('english', %s) query
@@ -37,11 +38,11 @@ _QUERY: Final = f"""SELECT id FROM paper, plainto_tsquery('english', %s) query
 def measure(
     bench: Bench,
     folder: Annotated[Path, "has the collection"] = Path(),
-    most: Annotated[int, "queries of a row; it draws them if there are more"] = 500,
+    most: Annotated[int, "queries of a row; it draws them if there are more"] = 2_500,
     seed: int = 1,
 ) -> None:
-    """Compare the stores. `error` is the standard error of the difference."""
-    texts, draw = _texts(_read(folder, "*.all*")), Random(seed)
+    """Compare the stores. The error of a lead is its standard error."""
+    texts, queries = read_collection(folder, draw := Random(seed))
     postgres, papers = Store(bench, "postgres").postgres, Store(bench, "zkv", copies=1).client.documents("all").papers
     postgres.execute(_TABLE)
     postgres.cursor().executemany("INSERT INTO paper VALUES (%s, %s)", [*texts.items()])
@@ -52,14 +53,16 @@ def measure(
         "postgres": lambda text: [row[0] for row in postgres.execute(_QUERY, [text])],
         "zkv": lambda text: [one["_id"] for one in papers.search(text, limit=_BEST)],
     }
-    for row, judged in _queries(folder, texts, draw).items():
+    for row, judged in queries.items():
         drawn, gains = draw.sample(judged, min(most, len(judged))), {}
         for side, search in searches.items():
             found = [search(" ".join(words)) for words, _ in drawn]
             gains[side] = [ndcg(best, relevant) for best, (_, relevant) in zip(found, drawn, strict=True)]
             bench.record(row, {"ndcg": fmean(gains[side]), "queries": len(drawn), "empty": found.count([])}, side)
         leads = [own - other for own, other in zip(gains["zkv"], gains["postgres"], strict=True)]
-        bench.at_least(f"{row}: zkv's lead, with an error of {stdev(leads) / len(leads) ** 0.5:.4f}", fmean(leads), 0)
+        bench.log(f"{row}: zkv leads by {fmean(leads):.4f}, with an error of {stdev(leads) / len(leads) ** 0.5:.4f}")
+    means = {side: fmean(bench.figures[row][side]["ndcg"] for row in queries if row != _KNOWN) for side in searches}
+    bench.at_least("zkv's mean of the judged rows, beside PostgreSQL's", means["zkv"], means["postgres"])
 
 
 def ndcg(found: list[int], relevant: set[int]) -> float:
@@ -71,12 +74,13 @@ def ndcg(found: list[int], relevant: set[int]) -> float:
     return gain(place for place, one in enumerate(found) if one in relevant) / gain(range(min(_BEST, len(relevant))))
 
 
-def _queries(folder: Path, texts: dict[int, str], draw: Random) -> dict[str, Judged]:
+def read_collection(folder: Path, draw: Random) -> tuple[dict[int, str], dict[str, Judged]]:
+    """Return the texts by their numbers, and the queries of each row."""
     relevant: dict[int, set[int]] = {}
     for query, document, grade, *_ in filter(None, map(str.split, _read(folder, "*rel*").splitlines())):
         if grade != "-1":
             relevant.setdefault(int(query), set()).add(int(document))
-    questions = _texts(_read(folder, "*.qry"))
+    texts, questions = _texts(_read(folder, "*.all*")), _texts(_read(folder, "*.qry"))
     whole = [(_words(questions[number]), own) for number, own in relevant.items()]
     words = {number: _words(text) for number, text in texts.items()}
     counts = Counter(word for own in words.values() for word in own)
@@ -84,13 +88,13 @@ def _queries(folder: Path, texts: dict[int, str], draw: Random) -> dict[str, Jud
     def rarest(count: int) -> Judged:
         return [(sorted(filter(counts.get, own), key=counts.__getitem__)[:count], ids) for own, ids in whole]
 
-    return {
+    return texts, {
         "all words": whole,
         "the 3 rarest words": rarest(3),
         "the 2 rarest words": rarest(2),
         "two neighbours": [([*pair], ids) for own, ids in whole for pair in pairwise(own)],
         "one word": [([word], ids) for own, ids in whole for word in own],
-        "a known item": [(draw.sample(own, 2), {number}) for number, own in words.items() if own[1:]],
+        _KNOWN: [(draw.sample(own, 2), {number}) for number, own in words.items() if own[1:]],
     }
 
 

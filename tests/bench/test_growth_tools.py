@@ -45,7 +45,7 @@ PROGRAMS = {
     "growth.redis_import": "redis-server",
     "growth.million_documents": "mongod",
 }
-WITH_OWN_TESTS = {"application", "application.oltp", "costs", "scaling", "survey"}
+WITH_OWN_TESTS = {"application", "application.oltp", "costs", "scaling", "search_quality", "survey"}
 
 
 def test_each_benchmark_has_a_small_size() -> None:

@@ -63,11 +63,12 @@ def read_page(
     _require_fixed_order(query)
     choice = PlanChoice(state, namespace, query)  # it refuses an invalid filter or sort, so the token is not blamed
     tokens = PageTokens(namespace, query, projection)
+    query = query._replace(filter=choice.query.filter)  # so that a search is parsed once
     if after is None:
         ties, position, head = (yield from _ties(state, namespace, query)), None, None
     else:
         ties, position, head = yield from _end_of(state, namespace, tokens, after)
-    read = partial(_read, state, namespace, query._replace(filter=choice.query.filter, sort={**query.sort, TIES: ties}))
+    read = partial(_read, state, namespace, query._replace(sort={**query.sort, TIES: ties}))
     if position is not None and head is not None:
         matches, found, head = yield from close_pages.later_page(read, size, position, head)
     elif position is None and (yield from _is_reordered(choice)):

@@ -12,6 +12,7 @@ from zkv.core.shard.roles import ShardRole
 from zkv.errors import NotPossible, NotServing, Timeout
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.roles import ROLES
+from zkv.lab.sim.environment.network import both_ways
 from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.run import simulate
 
@@ -72,7 +73,6 @@ def test_only_the_current_follower_uses_a_standby() -> None:
     assert site.call(roles.role())[:4] == (SERVING, second + 1, 7, Progress("p1", 5))
 
 
-@pytest.mark.rule(120)
 def test_a_switched_cluster_serves_only_reads_until_the_switch_is_undone() -> None:
     site = small()
     site.put("a")
@@ -140,11 +140,16 @@ def test_a_write_behind_the_role_in_the_log_is_refused() -> None:
     assert type(results[0]) is NotServing
 
 
-@pytest.mark.slow
+@pytest.mark.rule(120)
 def test_a_switch_is_not_answered_while_a_leader_without_coordinators_can_write() -> None:
-    site = Machines()
-    site.cluster.network.cut([(one.name, node.name) for one in site.coordinators for node in site.nodes], "drop")
-    assert type(outcome(site, roles.change_role(SWITCHED, 0, 1), 15_000)) is Timeout
+    site = small()
+    links = both_ways(site.leader.name, [site.nodes[0].name])
+    site.cluster.network.cut(links, "drop")
+    assert type(outcome(site, roles.change_role(SWITCHED, 0, 1), 5_000)) is Timeout
+    site.put("a")
+    site.cluster.network.repair(links)
+    change(site, SWITCHED)
+    assert is_refused(site, operations.put("a", "late", table="t"))
 
 
 @pytest.mark.slow

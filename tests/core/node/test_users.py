@@ -15,6 +15,7 @@ from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.commands import ReadGroup, Reason, Values
 from zkv.core.shard.read_views.messages import PauseWrites, PinnedPage, ReadPinned, ResumeWrites
 from zkv.core.shard.request_groups import Group
+from zkv.core.shard.roles import with_token
 from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.ids import NodeId, ShardId
 from zkv.wire import codec
@@ -39,6 +40,11 @@ def test_the_leader_also_checks_forwarded_requests(trio: Trio) -> None:
     assert isinstance(answer(trio, other, READ), Values)
     adopt(trio, leader, REVOKED)
     assert reason_of(answer(trio, other, READ)) is Reason.ACCESS_DENIED
+
+
+def test_the_token_of_a_follower_needs_an_administrator(trio: Trio) -> None:
+    refusal = answer(trio, trio.leader(), msgspec.structs.replace(READ, id=with_token(1, 1)))
+    assert "admin" in refusal.detail
 
 
 def test_a_later_request_without_a_user_is_forwarded_without_one(trio: Trio) -> None:

@@ -122,7 +122,7 @@ class RoleLoad:
         """Change the role until the load stops, and leave the cluster serving."""
         kind, epoch = RoleKind.SERVING, 0
         while not (self._is_stopped and kind is RoleKind.SERVING):
-            yield Pause(self._rng.random() * 0.5)
+            yield Pause(self._rng.random() * (0.5 if kind is RoleKind.SWITCHED else 1.5))
             kind = RoleKind.SERVING if self._is_stopped else self._rng.choice(_NEXT[kind])
             self._admit(self._admitted | {0} if kind is RoleKind.SERVING else self._admitted)
             nonce = 1 + self._rng.getrandbits(60)

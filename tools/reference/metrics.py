@@ -8,14 +8,16 @@ from tools.reference.markdown import names, prose, table
 from zkv.core import prometheus
 from zkv.core.apps.queues.queue import QueueCounts
 from zkv.core.client.cache.read_cache import ReadCache
+from zkv.core.cluster_clock import Reading
 from zkv.core.latency_histogram import LatencyHistogram
+from zkv.core.shard.roles import RoleKind, ShardRole
 from zkv.core.shardmap.messages import MapSnapshot, Partitioner, TableInfo
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.ids import TableId
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.metrics import add_cluster, add_queues
 from zkv.monitoring.problem_kinds import Kind
-from zkv.monitoring.process_status import CoordinatorStatus, NodeStatus
+from zkv.monitoring.process_status import CoordinatorStatus, FollowerProgress, NodeStatus
 from zkv.monitoring.queues import QueueStatus
 from zkv.monitoring.task_problems import TaskProblem
 
@@ -49,7 +51,10 @@ def _state() -> ClusterState:
     shard_map = ShardMap(MapSnapshot(1, 1, 1, (), (), (default,), (), ()))
     quotas: dict[str, dict[str, int | str]] = {"default": {"max_bytes": 1, "when_full": "refuse", "used_bytes": 0}}
     tasks = [TaskProblem(Kind.DEAD_LETTERS, "shop", "tasks:default", "ship")]
-    return ClusterState(shard_map, {"node1": NodeStatus()}, [], [], CoordinatorStatus(quotas=quotas), tasks=tasks)
+    shard_map.role = ShardRole(1, RoleKind.STANDBY)
+    coordinator = CoordinatorStatus(quotas=quotas, progress=FollowerProgress(1))
+    clocks = [Reading(process="node1", machine="host1", wall_s=1)]
+    return ClusterState(shard_map, {"node1": NodeStatus()}, [], [], coordinator, clocks=clocks, tasks=tasks)
 
 
 def paragraphs() -> Iterator[str]:

@@ -14,7 +14,7 @@ from zkv.documents.store.catalogue.due_records import is_of_tenant
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.model_records import behind, change_records, first_finding
-from zkv.errors import AccessDeniedError, OutOfDiskSpace, QuotaExceeded
+from zkv.errors import AccessDeniedError, NotServing, OutOfDiskSpace, QuotaExceeded
 
 
 class Admission:
@@ -56,7 +56,7 @@ class Admission:
         missing = self.records.missing(collection.records)
         try:
             yield from change_records(store, self.namespace, collection.id, add=missing)
-        except AccessDeniedError, OutOfDiskSpace, QuotaExceeded:
+        except AccessDeniedError, NotServing, OutOfDiskSpace, QuotaExceeded:
             self._searched = collection.id, collection.versions
             return
         if reason := (yield from self.other_name(store)):  # another model has written between the search and the record

@@ -25,12 +25,12 @@ from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import TABLE
 from zkv.documents.store.reading.unchecked_requests import without_checks
-from zkv.errors import AccessDeniedError, CodecError, OutOfDiskSpace, QuotaExceeded, ZkvError
+from zkv.errors import AccessDeniedError, CodecError, NotServing, OutOfDiskSpace, QuotaExceeded, ZkvError
 
 log = logging.getLogger("zkv.models")
 _LACKS_INDEX: Final = "a declared index was dropped during the write"
 _READ_DOCUMENTS_MAX: Final = 200  # in a larger collection, a read builds only the indexes that it may need
-CANNOT_BUILD: Final = (AccessDeniedError, CodecError, DocumentError, OutOfDiskSpace, QuotaExceeded)
+CANNOT_BUILD: Final = (AccessDeniedError, CodecError, DocumentError, NotServing, OutOfDiskSpace, QuotaExceeded)
 
 
 @contextmanager

@@ -9,7 +9,7 @@ whole form, and the sender adds PADDING if it needs to.
 
 import zlib
 from collections.abc import Callable
-from functools import partial
+from functools import lru_cache, partial
 from importlib import import_module
 from importlib.util import find_spec
 from typing import Any, Final
@@ -46,8 +46,12 @@ def plain_size(data: bytes) -> int:
 
 def plain(data: bytes) -> bytes:
     """Return the plain data of a block in either form, or b"" if it is damaged or too large."""
-    if not is_compressed(data):
-        return data
+    return _decompressed(data) if is_compressed(data) else data
+
+
+@lru_cache(maxsize=limits.WINDOW_SEQUENCES // limits.BATCH_OPERATIONS_MAX)
+def _decompressed(data: bytes) -> bytes:
+    """The leader reads each block in flight several times: for its checks, and then to apply it."""
     size, reader = plain_size(data), _new_reader()
     if size > min(_RATIO_MAX * len(data), limits.BATCH_BYTES_MAX):
         return b""

@@ -18,6 +18,7 @@ TOTAL = _BALANCE * len(_ACCOUNTS)
 
 def prepare(client: zkv.Client) -> None:
     """Create the tables and the accounts."""
+    client.drop_table("default")  # its many shards would only slow the run
     client.create_table("east", "range", splits=["m"], delimiter="/")
     client.create_table("west", "hash", shards=2)
     for table, key in _ACCOUNTS:

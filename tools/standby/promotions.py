@@ -1,11 +1,12 @@
 """Promotions at random moments, amid kills of both clusters and of the followers: `python -m tools.standby.promotions`.
 
 After each promotion, all rows must equal one point of the source. The old cluster then becomes the standby. Some
-promotions are killed and repeated, and some find no location. Some kills of the backup leave a gap.
+promotions are killed and repeated, and some find no location. Some pauses of the backup leave a gap.
 """
 
 import json
 import random
+import signal
 import subprocess
 import time
 from contextlib import suppress
@@ -21,7 +22,8 @@ from zkv.backup.standby.standby import role_of
 from zkv.core.protocol.roles import RoleKind
 from zkv.testing import Cluster
 
-_BACKUP = ("--every", "300ms", "--full-every", "3s", "--keep-changes", "5s", "--scrub", "off")
+_KEEP_S = 3
+_BACKUP = ("--every", "500ms", "--full-every", "3s", "--keep-changes", f"{_KEEP_S}s", "--scrub", "off")
 _WAIT_S = 90
 _ATTEMPTS = 5
 
@@ -38,6 +40,7 @@ class Round:
         self._followed = bench.directory() / "location"  # a link, so that only the standby loses the location
         self._followed.symlink_to(location)
         self._down: list[tuple[Cluster, str]] = []
+        self._began_s = time.monotonic()
         self.events: list[str] = []
 
     def run(self) -> list[str]:
@@ -47,20 +50,27 @@ class Round:
             assert self._backup.stdout is not None
             self._backup.stdout.readline()
             self._follower = self._start_follower()
+            self._note("saved")
             self._await_first_point()
+            self._note("loaded")
             for _ in range(self._random.randint(1, 3)):
                 time.sleep(self._random.uniform(0.2, 1))
                 self._fault()
             time.sleep(self._random.uniform(0, 1.5))
             began_s, point_ms = self._promote()
+            self._note("promoted")
             present = checker.present_rows(self._client)
             served_ms = (time.monotonic() - began_s) * 1_000
             self._backup.kill()
             self._restart()
+            self._note("read")
         header, saved = checker.saved_point(open_location(str(self._location)), self._cluster, point_ms)
         found = checker.differences(header, saved, present, served_ms)
-        self.events.append(f"{sum(map(len, saved.values()))} rows")
+        self._note(f"{sum(map(len, saved.values()))} rows")
         return found if load.total(self._client) == load.TOTAL else [*found, "the sum of the accounts differs"]
+
+    def _note(self, event: str) -> None:
+        self.events.append(f"{time.monotonic() - self._began_s:.1f} s {event}")
 
     def _start_backup(self) -> subprocess.Popen[str]:
         words = ("backups", "follow", self._location, *_BACKUP, "--adopt", "--json")
@@ -83,18 +93,24 @@ class Round:
         if kind == "follower":
             self._follower.kill()
             self._follower = self._start_follower()
-        elif kind in ("backup", "gap"):
+        elif kind == "backup":
             self._backup.kill()
-            time.sleep(5 if kind == "gap" else 0)
             self._backup = self._start_backup()
-            time.sleep(self._random.uniform(1, 3) if kind == "gap" else 0)
+        elif kind == "gap":
+            self._backup.send_signal(signal.SIGSTOP)
+            time.sleep(_KEEP_S)
+            self._backup.send_signal(signal.SIGCONT)
+            end_s = time.monotonic() + _KEEP_S
+            while time.monotonic() < end_s and not (problem := role_of(self._client).progress.problem):
+                time.sleep(0.1)
+            kind += f" ({problem or 'no reload yet'})"
         else:
             cluster = self._source if kind == "source" else self._standby
             name = self._random.choice(cluster.names)
             cluster.kill(name)
             self._down.append((cluster, name))
             kind += f" {name}"
-        self.events.append(kind)
+        self._note(kind)
 
     def _restart(self) -> None:
         while self._down:
@@ -105,10 +121,10 @@ class Round:
         """Promote until that succeeds. Returns a time at which the cluster did not serve yet, and that of the point."""
         if self._random.random() < 0.5:
             self._followed.unlink()
-            self.events.append("no location")
+            self._note("no location")
         if self._random.random() < 0.5:
             self._follower.kill()
-            self.events.append("no follower")
+            self._note("no follower")
         began_s = time.monotonic()
         if self._random.random() < 0.5:
             self._kill_a_promotion()
@@ -117,7 +133,7 @@ class Round:
             ended = self._bench.run(self._standby, "standby", "promote", "--json", check=False)
             if not ended.code:
                 return began_s, round(datetime.fromisoformat(json.loads(ended.output)["point"]).timestamp() * 1_000)
-            self.events.append(f"repeated after: {ended.messages.strip()}")
+            self._note(f"repeated after: {ended.messages.strip()}")
         raise AssertionError(self.events)
 
     def _kill_a_promotion(self) -> None:
@@ -129,7 +145,7 @@ class Round:
                 time.sleep(0.01)
         time.sleep(self._random.uniform(0, 0.5))
         process.kill()
-        self.events.append("killed promotion")
+        self._note("killed promotion")
 
 
 @benchmark

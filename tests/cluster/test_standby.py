@@ -3,7 +3,7 @@
 import json
 import random
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import chain
 from pathlib import Path
@@ -78,12 +78,12 @@ def test_promotion_completes_a_begun_point_without_the_location(pair: Pair) -> N
     pair.old.delete("deleted", table="rows")
     pair.old.put("changed", LARGE, table="rows", ttl_s=900)
     pair.old.put("x/new", "", table="rows", ttl_s=900)
-    point, write_rows = pair.point(), applying.write_rows
+    point, write_rows = pair.point(), applying._write_rows
 
     def write_one_piece(header: Any, pieces: Any) -> Any:
         return write_rows(header, chain([next(pieces)], map(killed, pieces)))
 
-    with killed_in(applying, "write_rows", write_one_piece):
+    with killed_in(applying, "_write_rows", write_one_piece):
         standby.apply(point.name)
     pair.point()
     pair.promote_to(point)
@@ -154,7 +154,7 @@ def test_a_gap_causes_a_reload_and_a_second_follower_takes_over(pair: Pair) -> N
     pair.promote_to(point, without_location=False)
     assert (follower.wait(30), second.wait(30)) == (0, 0)
     assert "reloading" in second.stderr.read()
-    assert "--yes" in pair.run(pair.second, "follow", pair.path, "--replace", code=2)  # as after a restart of its unit
+    assert "has adopted" in pair.run(pair.second, "follow", pair.path, "--replace", "--yes", code=2)
 
 
 @pytest.mark.parametrize("has_switched", [False, True])
@@ -212,6 +212,28 @@ def test_promotion_waits_for_the_last_point_and_a_switch_can_be_undone(pair: Pai
     assert pair.new.get("late") == b"row"
     assert "has taken over" in pair.run(pair.first, "undo", pair.path, code=1)
     pair.run(pair.second, "promote")
+
+
+def test_of_a_promotion_and_an_undo_at_once_only_one_serves(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    def before(module: object, name: str, other: Callable[[], object]) -> None:
+        def both(*arguments: object) -> object:
+            monkeypatch.undo()
+            other()
+            return getattr(module, name)(*arguments)
+
+        monkeypatch.setattr(module, name, both)
+
+    pair.full()
+    pair.follower()
+    pair.run(pair.first, "switch", pair.path)
+    before(Standby, "seal", lambda: pair.run(pair.first, "undo", pair.path))
+    assert "was undone" in pair.run(pair.second, "promote", code=1)
+    assert [role_of(one).kind.name for one in (pair.old, pair.new)] == ["SERVING", "STANDBY"]
+    pair.run(pair.first, "switch", pair.path)
+    before(switching, "file_of", lambda: pair.run(pair.second, "promote"))
+    assert "has taken over" in pair.run(pair.first, "undo", pair.path, code=1)
+    assert [role_of(one).kind.name for one in (pair.old, pair.new)] == ["SWITCHED", "SERVING"]
+    assert len(list(pair.path.glob(".*.switched-by-*"))) == 2
 
 
 def test_planned_switch_there_and_back_loses_no_write(pair: Pair) -> None:

@@ -4,7 +4,7 @@ from tests.mutants.mutant import Edit, Mutant
 
 _STANDBY = "zkv/backup/standby/standby.py"
 _TESTS = ("tests/cluster/test_standby.py",)
-_WHY = "the simulator has one cluster"
+_WHY = "a seed has one cluster"
 
 FAULTS = (
     Mutant(
@@ -20,9 +20,9 @@ FAULTS = (
         "standby keeps the TTLs of unchanged rows",
         "121",
         "rows and delayed jobs of a promoted cluster wait too long",
-        (Edit(_STANDBY, "begun.clocks.get(table.name)", "None"),),
+        (Edit("zkv/backup/standby/applying.py", "begun.clocks.get(table.name)", "None"),),
         seeds=0,
-        tests=_TESTS,
+        tests=("tests/sim/test_standby.py",),
         why=_WHY,
     ),
     Mutant(

@@ -26,6 +26,12 @@ def switch_of(cluster: str, switches: Iterable[Switch], claims: Iterable[Claim])
     return max([one for one in switches if one.cluster == cluster and one.time_ms > since_ms], default=None)
 
 
+def last_adopter(claims: Iterable[Claim]) -> str:
+    """Return the cluster of the last firm claim, even if it has not saved yet, or ""."""
+    last = successor_of("", claims)
+    return last.cluster if last else ""
+
+
 def successor_of(cluster: str, claims: Iterable[Claim]) -> Claim | None:
     """Return the last firm claim, if it is of another cluster. That of a promotion has the time of its point."""
     last = max([one for one in claims if one.is_firm], default=None)

@@ -5,13 +5,15 @@ writes its rows with the TTLs that they had left. So an unchanged row ages exact
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Any, Final
 
 from zkv import limits
 from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Header, Rows
 from zkv.backup.gateway_reports import describes_gateway
-from zkv.backup.standby.journal import is_followed
-from zkv.backup.standby.succession import value_at
+from zkv.backup.points.segment import Point
+from zkv.backup.standby.journal import Applying, Clocks, Copy, is_followed
+from zkv.backup.standby.succession import elapsed, value_at, whole_ranges
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.block_writes import ordinary_puts
@@ -34,25 +36,43 @@ _MAP_TRIES: Final = 100
 _MAP_PAUSE_S: Final = 0.1
 
 
-def planned_clocks(table: ArchivedTable, elapsed: Sequence[tuple[bytes, int]]) -> Steps[list[tuple[bytes, int]]]:
-    """Return the readings that the table's clocks must have after this time, without moving them.
+def planned_clocks(present: Point, later: Copy) -> Steps[Clocks]:
+    """Return the readings that the clocks must have at the later point, without moving them.
 
-    A shard has one clock, so this splits it where the times differ. A standby merges no shards.
+    A shard has one clock, so this splits it where the source's clocks have differed. A standby merges no shards.
     """
+    clocks, known = {}, dict(present.tables)
+    for place, table in enumerate(later.tables):
+        if later.point.tables[place][0] in known and (times := elapsed(present, later.point, place)) != [(b"", 0)]:
+            clocks[table.name] = yield from _readings(table, times)
+    return clocks
+
+
+def write_point(begun: Applying, header: Header, contents: Iterable[Content]) -> Steps[None]:
+    """Move the clocks, empty the ranges for which the segment has all rows, and write the segment."""
+    for table, (_, shards) in zip(begun.copy.tables, begun.copy.point.tables, strict=True):
+        if (clocks := begun.clocks.get(table.name)) is not None:
+            yield from _raise_clocks(table.name, partial(value_at, clocks))
+        for keys in whole_ranges(shards):
+            yield from _clear(table.name, keys)
+    yield from _write_rows(header, contents)
+
+
+def _readings(table: ArchivedTable, times: Sequence[tuple[bytes, int]]) -> Steps[list[tuple[bytes, int]]]:
     starts = {info.start for info in (yield from _shards(table.name))}
-    for start in [start for start, _ in elapsed if start not in starts]:
+    for start in [start for start, _ in times if start not in starts]:
         if table.partitioner == Partitioner.HASH:
             yield admin.split_table(table.name, key_in_slot(slot_of(start)))
         elif table.delimiter and group_start(start, table.delimiter) != start:
             yield admin.cut_group(table.name, start)
         else:
             yield admin.split_table(table.name, start)
-    clocks = yield from raise_clocks(table.name, lambda start: 0)
-    assert all(start in clocks for start, _ in elapsed)
-    return [(start, clock_ms + value_at(elapsed, start)) for start, clock_ms in clocks.items()]
+    clocks = yield from _raise_clocks(table.name, lambda start: 0)
+    assert all(start in clocks for start, _ in times)
+    return [(start, clock_ms + value_at(times, start)) for start, clock_ms in clocks.items()]
 
 
-def raise_clocks(table: str, clock_at: Callable[[bytes], int]) -> Steps[dict[bytes, int]]:
+def _raise_clocks(table: str, clock_at: Callable[[bytes], int]) -> Steps[dict[bytes, int]]:
     """Raise each clock of a table to the reading for its shard's start, and return the readings by these starts."""
     done: dict[bytes, int] = {}
     while (shards := (yield from _shards(table))) and [info.start for info in shards] != list(done):
@@ -77,7 +97,7 @@ def _shards(name: str) -> Steps[list[ShardDescriptor]]:
     raise Unavailable(f"the map lacks a shard of the table {name}", advice="see `zkv health`")
 
 
-def clear(table: str, keys: KeyRange) -> Steps[None]:
+def _clear(table: str, keys: KeyRange) -> Steps[None]:
     """Delete the rows in a range of partition keys."""
     position: bytes | None = keys[0]
     while position is not None and (not keys[1] or position < keys[1]):
@@ -90,7 +110,7 @@ def clear(table: str, keys: KeyRange) -> Steps[None]:
         position = page.position
 
 
-def write_rows(header: Header, contents: Iterable[Content]) -> Steps[None]:
+def _write_rows(header: Header, contents: Iterable[Content]) -> Steps[None]:
     """Write and delete the rows of a segment, which has each key once."""
     upload = None
     for piece in contents:

@@ -7,7 +7,7 @@ from typing import Final
 import zkv
 from zkv.backup.locations import Location
 from zkv.backup.obstacles import require_finished
-from zkv.backup.owners.claims import successor_of, switch_of
+from zkv.backup.owners.claims import last_adopter, successor_of, switch_of
 from zkv.backup.owners.inventory import Inventory, is_known
 from zkv.backup.owners.marks import cluster_name, switches_in
 from zkv.backup.points.timeline import NO_PARENT, PointName, shown_time
@@ -34,12 +34,15 @@ def chosen_source(client: zkv.Client, location: Location, role: ClusterRole, clu
     """
     if role.kind is RoleKind.STANDBY and (cluster or "").lower() in ("", cluster_name(role.source)):
         return Source(location.address(), location.keys, role.source)
-    found = Inventory(location)
+    found, own = Inventory(location), cluster_name(client.shard_map().cluster)
+    if role.kind is RoleKind.SERVING and not cluster and last_adopter(found.claims) == own:
+        advice = "stop its follower; to replace its data by those of another cluster, name that by --cluster"
+        raise InvalidRequest(f"this cluster, {own}, serves, and has adopted {location.address()}", advice=advice)
     name = (cluster or found.owner()).lower()
     if name not in found.last or not is_known(name):
         what = f"{location.address()} has no continuous backup{f' of cluster {cluster}' if cluster else ''}"
         raise NotPossible(what, advice="`zkv backups follow` writes one, and `zkv backups list` shows the clusters")
-    if name == cluster_name(client.shard_map().cluster):
+    if name == own:
         advice = "give the --address of the other cluster, or wait until that has saved a point after its promotion"
         raise NotPossible(f"this cluster, {name}, would follow its own points in {location.address()}", advice=advice)
     source = Source(location.address(), location.keys, int(name, 16))

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from zkv.backup.encryption import WrongKey
 from zkv.backup.interruptions import call_interruptibly
 from zkv.backup.owners.claims import Claim, Switch, switch_of
-from zkv.backup.owners.marks import claims_in, cluster_name, switches_in, write_mark
+from zkv.backup.owners.marks import claims_in, cluster_name, file_of, switches_in, write_mark
 from zkv.backup.points.segment import Point
 from zkv.backup.points.timeline import shown_time
 from zkv.backup.standby.journal import TABLE
@@ -104,7 +104,9 @@ class Promotion:
         standby.seal()
         standby.report()
         point_ms = standby.whole.point.name.time_ms
-        has_adopted = self._is_reachable and self._adopt(self.last.name.time_ms if self.last else point_ms)
+        if self.last is not None:
+            self._adopt_planned(self.last)
+        has_adopted = self.last is not None or (self._is_reachable and self._adopt(point_ms))
         standby.is_taken = False
         finish(self._site, self._role._replace(epoch=standby.epoch))
         return Promoted(point_ms, self.last is not None, has_adopted)
@@ -144,10 +146,20 @@ class Promotion:
         files, _ = _briefly(partial(self._source.location.store.children, ""))
         return switch_of(cluster_name(self._source.cluster), switches_in(files), claims_in(files))
 
+    def _claim(self, point_ms: int) -> Claim:
+        return Claim(point_ms, is_firm=True, cluster=cluster_name(self._site.client.shard_map().cluster))
+
+    def _adopt_planned(self, last: Point) -> None:
+        """Claim the location, and then read the switch again. `undo` does the reverse, so one sees the other."""
+        location, claim = self._source.location, self._claim(last.name.time_ms)
+        _briefly(partial(write_mark, location, claim))
+        if (switch := self._switch()) is None or switch.point != last.name.id:
+            location.delete(file_of(claim))
+            raise NotPossible("the planned switch was undone or repeated", advice="this cluster stays a standby")
+
     def _adopt(self, point_ms: int) -> bool:
-        claim = Claim(point_ms, is_firm=True, cluster=cluster_name(self._site.client.shard_map().cluster))
         try:
-            _briefly(partial(write_mark, self._source.location, claim))
+            _briefly(partial(write_mark, self._source.location, self._claim(point_ms)))
         except (OSError, StartError) as error:
             self._note(f"zkv: {self._source.path} cannot be written: {error}")
             return False

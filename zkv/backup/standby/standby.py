@@ -22,9 +22,8 @@ from zkv.backup.selection import Selection
 from zkv.backup.shared_writing import Shared
 from zkv.backup.shares import sharing_of
 from zkv.backup.standby import applying
-from zkv.backup.standby.journal import TABLE, Applying, Clocks, Copy, Journal, Reloading, State, copy_of
+from zkv.backup.standby.journal import TABLE, Applying, Copy, Journal, Reloading, State, copy_of
 from zkv.backup.standby.source import Source
-from zkv.backup.standby.succession import elapsed, value_at, whole_ranges
 from zkv.backup.tables import create_table, raise_versions, require_nodes, restored_version_floor
 from zkv.backup.users import mirror_access
 from zkv.client.callback_client import CallbackClient
@@ -139,7 +138,11 @@ class Standby:
         else:
             self._reach(None)
         with job.running():
-            job.prepare_tables()
+            try:
+                job.prepare_tables()
+            except ZkvError as error:
+                error.advice = "see `zkv health`"  # and not how to repeat a restore
+                raise
             with _driver(*way) as driver:
                 driver.ready()
                 job.write(archive, job.row_writer(driver, bool), lambda rows: None)
@@ -157,12 +160,9 @@ class Standby:
                 pass
         copy, known = copy_of(point, header, users=self.state.users), dict(present.point.tables)
         obstacles.require_finished(self._client.shard_map(), header)
-        clocks: Clocks = {}
-        for place, (table, (table_id, _)) in enumerate(zip(copy.tables, copy.point.tables, strict=True)):
-            if table_id not in known:
-                require_nodes(self._client, [table], self._timeout_s)
-            elif (times := elapsed(present.point, copy.point, place)) != [(b"", 0)]:
-                clocks[table.name] = run(self._client.ask, applying.planned_clocks(table, times))
+        new = [one for one, (table, _) in zip(copy.tables, copy.point.tables, strict=True) if table not in known]
+        require_nodes(self._client, new, self._timeout_s)
+        clocks = run(self._client.ask, applying.planned_clocks(present.point, copy))
         if copy.access != present.access:
             self._set_users(copy)
         begun = Applying(copy, chunks, clocks)
@@ -217,23 +217,19 @@ class Standby:
                     reported, quiet = progress, 0
 
     def _complete(self, begun: Applying) -> None:
-        present, copy, ask = self.state.whole, begun.copy, self._client.ask
+        present, copy = self.state.whole, begun.copy
         assert present is not None
         known = {table for table, _ in present.point.tables}
         kept = {one.name for one, (table, _) in zip(copy.tables, copy.point.tables, strict=True) if table in known}
         self._drop_all_but(kept)
         floor = _floor(copy, 0)
-        for table, (_, shards) in zip(copy.tables, copy.point.tables, strict=True):
+        for table in copy.tables:
             if table.name not in kept:
                 create_table(self._client, table, self._timeout_s)
             if table.name not in kept or copy.newest // _VERSIONS_APART != present.newest // _VERSIONS_APART:
                 raise_versions(self._client, table.name, floor, self._timeout_s)
-            if (clocks := begun.clocks.get(table.name)) is not None:
-                run(ask, applying.raise_clocks(table.name, partial(value_at, clocks)))
-            for keys in whole_ranges(shards):
-                run(ask, applying.clear(table.name, keys))
         _, header, contents = read_segment(self._journal.segment(begun.chunks), copy.point.name)
-        run(ask, applying.write_rows(header, contents))
+        run(self._client.ask, applying.write_point(begun, header, contents))
         self._reach(copy)
 
     def _tidy(self, copy: Copy) -> None:

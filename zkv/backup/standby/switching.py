@@ -68,10 +68,12 @@ def undo(site: Site, location: Location | None, note: Callable[[str], None], *, 
 
 
 def _withdraw(location: Location, cluster: str, *, force: bool) -> None:
-    files, _ = location.store.children("")
-    if not force and (claim := successor_of(cluster, claims_in(files))):
+    """Delete the marks of the switch, and then read the claims. A promotion does the reverse, so one sees the other."""
+    marks = sorted([one for one in switches_in(location.store.children("")[0]) if one.cluster == cluster])
+    for mark in reversed(marks):
+        location.delete(file_of(mark))
+    if not force and (claim := successor_of(cluster, claims_in(location.store.children("")[0]))):
+        for mark in marks:
+            write_mark(location, mark)
         what = f"cluster {claim.cluster} has taken over at the point {shown_time(claim.after_ms)}"
         raise NotPossible(what, advice=f"make this cluster its standby, and switch back; {_ANYWAY}")
-    for mark in sorted(switches_in(files), reverse=True):
-        if mark.cluster == cluster:
-            location.delete(file_of(mark))

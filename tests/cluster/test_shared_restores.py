@@ -16,6 +16,7 @@ from msgspec.structs import replace
 import zkv
 from tests.backup.saved import KEY, save_in_parts
 from tests.backup.seaweedfs import s3, s3_server  # noqa: F401
+from tests.cluster import users
 from tests.cluster.shared_work import counted_results, in_small_parts, zkv_process
 from tests.cluster.waits import wait_until
 from zkv import limits
@@ -210,11 +211,11 @@ def test_suspended_restore_writes_nothing_after_another_has_completed_it(cluster
 @pytest.mark.parametrize("options", [(), ("--replace",)], ids=["in-place", "staged"])
 def test_orders_of_rows_hold_across_processes_and_attempts(cluster, client, tmp_path, monkeypatch, options):
     fields = {b"%d" % number: b"v" * 200 for number in range(3_000)}
-    users = [{"_id": number, "mail": f"{number}@a"} for number in range(20)] + [{"_id": -1, "bio": "z" * 2_500_000}]
+    saved = [{"_id": number, "mail": f"{number}@a"} for number in range(20)] + [{"_id": -1, "bio": "z" * 2_500_000}]
     with redis.Redis.from_url(cluster.redis_url, db=1) as keys, pymongo.MongoClient(cluster.mongo_uri) as mongo:
         keys.hset("paged", mapping=fields)
         mongo.shop.users.drop()
-        mongo.shop.users.insert_many(users)
+        mongo.shop.users.insert_many(saved)
         parts = divide(cluster, tmp_path, ["documents", "redis-1"], 10)
     with Cluster(nodes=1) as other, other.client(timeout_s=60) as restored:
         words = [tmp_path, *options, "--processes", 2]
@@ -230,7 +231,7 @@ def test_orders_of_rows_hold_across_processes_and_attempts(cluster, client, tmp_
         assert max(row.version for row in early) < name
         with redis.Redis.from_url(other.redis_url, db=1) as keys, pymongo.MongoClient(other.mongo_uri) as mongo:
             assert keys.hgetall("paged") == fields
-            assert sorted(mongo.shop.users.find(), key=str) == sorted(users, key=str)
+            assert sorted(mongo.shop.users.find(), key=str) == sorted(saved, key=str)
 
 
 def test_all_attempts_convert_delays_alike_to_the_clock_of_an_early_producer(cluster, client, tmp_path, monkeypatch):
@@ -285,3 +286,17 @@ def test_restore_to_a_point_is_shared_and_continued(cluster, client, tmp_path, m
     assert command(cluster, "restore", *words) == 0
     assert "has written 2 of" in capsys.readouterr().err
     assert dict(client.scan(table="before")) == expected
+
+
+def test_processes_log_in_as_their_parent_and_need_no_right_for_a_journal(tmp_path):
+    save_rows(tmp_path, "east", 10)
+    with Cluster(nodes=1, secure=True) as cluster, cluster.client(timeout_s=60) as client:
+        for words in (["role", "grant", "owners", "admin", "east"], ["user", "add", "ann", "--role", "owners"]):
+            assert users.command(cluster, *words).returncode == 0
+        (tmp_path / "again").mkdir()
+        for words in (["restore", tmp_path, "--replace"], ["backup", tmp_path / "again"]):
+            with zkv_process("", *words, "-t", "east", "--processes", 2, "--address", users.target(cluster)) as one:
+                assert one.wait() == 0
+        assert dict(client.scan(table="east")) == ROWS
+        assert staged_names(client) == []
+    assert len(list(tmp_path.glob("again/*.parts/*"))) > 2

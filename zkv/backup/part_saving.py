@@ -27,7 +27,7 @@ from zkv.core.protocol.new_forms import BACKUP_PARTS
 from zkv.errors import InvalidRequest
 
 PART_BYTES = 16 * 1024 * 1024  # of rows, before compression; the least that a full part has
-PARTS_ALONE = 4  # by default, further processes start only after so many
+PARTS_ALONE: Final = 64  # by default, one process handles so many; the start of another one costs as much as four
 _GROWTH: Final = 256  # a part may have this fraction of all earlier rows, so 100 TB need only some thousand parts
 _PART_BYTES_MAX: Final = 64 * 1024**3  # well below the largest object in S3
 _UNREAD_PER_TASK: Final = 1_024

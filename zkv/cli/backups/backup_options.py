@@ -48,7 +48,7 @@ ProcessesOption = Annotated[
         min=1,
         max=256,
         help="Processes that share the parts of a large backup.",
-        show_default="one for each core, at most 4",
+        show_default="above 1 GiB, one for each core, and at most 4",
     ),
 ]
 

@@ -12,12 +12,15 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from functools import partial
 from multiprocessing.connection import Connection, Pipe, wait
 from pathlib import Path
 from typing import Any, Final
 
 from zkv.backup.interruptions import check_interruption
+from zkv.core.protocol.connection_string import Credentials
 from zkv.errors import ZkvError
+from zkv.net.keys import PROCESS_KEYS, Keys
 
 _DEFAULT_MAX: Final = 4
 _CHECK_S: Final = 0.1
@@ -79,12 +82,18 @@ def started[State](count: int, setup: Callable[[], AbstractContextManager[State]
         children = dict([stack.enter_context(_child()) for _ in range(count)])
         processes = Processes[State](children)
         for connection in children:
-            processes.send(connection, setup)
+            processes.send(connection, partial(_with_keys, PROCESS_KEYS.current, PROCESS_KEYS.credentials, setup))
         for connection in children:
             while not connection.poll(_CHECK_S):
                 check_interruption()
             processes.receive(connection)
         yield processes
+
+
+def _with_keys[T](keys: Keys | None, credentials: Credentials | None, setup: Callable[[], T]) -> T:
+    """Let the clients of a process connect as those of its parent do."""
+    PROCESS_KEYS.current, PROCESS_KEYS.credentials = keys, credentials
+    return setup()
 
 
 @contextmanager

@@ -96,6 +96,13 @@ def test_a_running_gateway_looks_at_the_tenants_again_after_the_finish() -> None
         shop.memory.finished += 1
 
 
+def test_a_search_under_a_unique_index_has_its_own_words() -> None:
+    shop = shop_with(
+        [{"_id": 1, "t": "今日は天気がいい"}, {"_id": 2, "t": "Server is down"}], {"t": "text"}, unique=True
+    )
+    assert [ids_of(shop.find(search_filter(text))) for text in ("天気。", "down")] == [[1], [2]]
+
+
 def test_ordinary_text_adds_only_its_stop_words() -> None:
     note = {"t": "The customer's invoices were not paid, and happy shipping is late"}
     old, new = (

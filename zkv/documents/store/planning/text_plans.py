@@ -58,7 +58,7 @@ def text_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collat
     if not search.clauses:
         return _NOTHING
     if not is_ranked(index):
-        return _plain_plan(index, by_bytes, search.clauses)
+        return Plan() if search.has_own_words else _plain_plan(index, by_bytes, search.clauses)
     return _ranked_plan(collection, index, by_bytes, search, sort, is_whole=collation is None)
 
 

@@ -22,6 +22,7 @@ from typing import Annotated, Final
 
 from tools.harness import Bench, benchmark
 from tools.harness.stores import Store
+from zkv.documents.limits import SEARCH_CHARACTERS_MAX
 from zkv.documents.text.languages import stop_words
 
 Judged = list[tuple[list[str], set[int]]]  # the words of each query, and the relevant documents
@@ -89,7 +90,7 @@ def read_collection(folder: Path, draw: Random) -> tuple[dict[int, str], dict[st
         return [(sorted(filter(counts.get, own), key=counts.__getitem__)[:count], ids) for own, ids in whole]
 
     return texts, {
-        "all words": whole,
+        "all words": [one for one in whole if len(" ".join(one[0])) <= SEARCH_CHARACTERS_MAX],
         "the 3 rarest words": rarest(3),
         "the 2 rarest words": rarest(2),
         "two neighbours": [([*pair], ids) for own, ids in whole for pair in pairwise(own)],

@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from itertools import compress, repeat
 from operator import itemgetter
+from sys import getsizeof
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.errors import DocumentError
@@ -23,8 +24,8 @@ from zkv.documents.text.fields import TextFields, vocabulary
 
 _SLOT_BYTES: Final = array("I").itemsize
 _ENTRY_BYTES: Final = 20
-_WORD_BYTES: Final = 220  # without its characters and entries
-_DOCUMENT_BYTES: Final = 110  # without its line and entries
+_WORD_BYTES: Final = 180  # without its text and entries
+_DOCUMENT_BYTES: Final = 70  # without its line and entries
 _TESTS_PER_SCORE: Final = 3  # to find the score in one slot costs as much as so many tests of a slot
 
 
@@ -115,7 +116,7 @@ class WordColumn(Column):
         shared = {word: self._splice(word, len(self.of_slot), own) for word, own in each(entries.items())}
         self._words += [tuple(map(shared.__getitem__, one.scores)) for one in described]
         self.lines += [one.line for one in described]
-        self.size += sum([_DOCUMENT_BYTES + len(one.line) for one in described])
+        self.size += sum([_DOCUMENT_BYTES + getsizeof(one.line) for one in described])
         super().extend([UNUSUAL if one == UNUSUAL else () for one in found])
 
     def replace(self, slot: int, found: Any) -> None:
@@ -129,7 +130,7 @@ class WordColumn(Column):
             self._words[slot] = tuple([self._splice(word, slot, {slot: one}) for word, one in each(scores.items())])
             for word in each(old.keys() - scores.keys()):
                 self._splice(word, slot, {})
-        self.size += len(new_line) - len(self.lines[slot])
+        self.size += getsizeof(new_line) - getsizeof(self.lines[slot])
         self.lines[slot] = new_line
         super().replace(slot, UNUSUAL if found == UNUSUAL else ())
 
@@ -141,7 +142,7 @@ class WordColumn(Column):
         if word not in self._slots:
             insort(self._by_term, word)
             insort(self._by_spelling, word, key=_swapped)
-            self.size += _WORD_BYTES + len(word)
+            self.size += _WORD_BYTES + getsizeof(word)
         place = bisect_left(self._by_term, word)
         word, known = self._by_term[place], memoryview(self._slots.get(word, b"")).cast("I")
         start = bisect_left(known, slot)
@@ -153,7 +154,7 @@ class WordColumn(Column):
         if not self._slots[word]:
             del self._slots[word], self._scores[word], self._by_term[place]
             del self._by_spelling[bisect_left(self._by_spelling, _swapped(word), key=_swapped)]
-            self.size -= _WORD_BYTES + len(word)
+            self.size -= _WORD_BYTES + getsizeof(word)
         return word
 
 

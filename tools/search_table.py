@@ -35,7 +35,6 @@ _NOT_FOLDED: Final = {0x345, *range(0x3131, 0x3164), *range(0x3165, 0x318F), *ra
 _APOSTROPHES: Final = "'\xb4\u02b9\u02bb\u02bc\u2018\u2019\u05f3"
 _JOINERS: Final = f"{_APOSTROPHES}-\u058a\u05be\u2010\xb7\u05f4"  # also Catalan's middle dot, and Hebrew's gershayim
 _BREAKS: Final = "\u200b\u200c"
-_FIRST_EMOJI: Final = 0x1F000  # the earlier pictographs are ordinary symbols, such as arrows and ticks
 # The marks that people leave out: the general accents, and those of Cyrillic, Hebrew, Arabic and Syriac
 _ACCENT_BLOCKS: Final = [(0x300, 0x7FF), (0x898, 0x8FF), (0x1AB0, 0x1AFF), (0x1DC0, 0x1DFF), (0x20D0, 0x20FF)]
 _THAANA: Final = range(0x780, 0x7C0)  # its marks are the vowels, which are always written
@@ -113,7 +112,7 @@ class _Unicode:
         if character in _JOINERS:
             return JOINER
         if character in self._emojis:  # with the places that are reserved for emojis
-            return SIGN if code >= _FIRST_EMOJI else SEPARATOR
+            return SEPARATOR if group == "Sm" else SIGN  # a mark can negate a mathematical arrow
         if group[0] == "M" or code in _HANGUL_ENDS:
             return MARK
         if group == "Cn" and not any(code in block for block in _SYMBOL_BLOCKS):

@@ -12,7 +12,7 @@ import pytest
 from tests.documents.search.scripts import DIFFERENT, FORMS, SAME, drawn_text
 from zkv.documents.search import table
 from zkv.documents.search.letters import kinds, lower
-from zkv.documents.search.vocabulary import line, search_vocabulary, sequences
+from zkv.documents.search.vocabulary import _Pieces, line, search_vocabulary, sequences
 from zkv.documents.search.words import is_stop_word, runs
 from zkv.documents.text.fields import Text, TextFields, vocabulary
 from zkv.documents.text.search import TextSearch, search_filter, search_of, with_search
@@ -32,7 +32,7 @@ def finds(typed: str, text: Any, language: str = "english") -> bool:
 
 def test_the_table_is_pinned() -> None:
     content = gzip.decompress(resources.files("zkv.documents.search").joinpath(table.FILE).read_bytes())
-    assert hashlib.sha256(content).hexdigest()[:16] == "f923af3c083cecf1", "stored entries depend on the table"
+    assert hashlib.sha256(content).hexdigest()[:16] == "fa30af7b529cdd45", "stored entries depend on the table"
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 10))])
@@ -66,13 +66,17 @@ def test_other_forms_of_a_word_match_and_other_words_do_not(language: str) -> No
         ("请重跑build脚本 iPhoneом v2", ["build", "脚本", "重跑 build", "跑", "iphone.", "v2"], ["2", "跑脚"]),  # noqa: RUF001
         ("e-mail-address", ["mail", "email", "email address", "emailaddress", "e-ma"], ["address-e-x"]),
         ("O'Brien's car", ["obrien", "brien", "o'brien", "obriens car"], ["o'neill"]),
-        ("James called", ["james's"], []),
+        ("James called", ["james's", "james\u2019s"], []),
+        ("Model-X e-mail", ["model-x"], ["model-s", "model-s mail", "e-s"]),
+        ("Vitamin-C in OBrien emails", ["vitamin-c", "o'brien's", "e-mailed"], ["vitamin-e."]),
+        ("I-D card of Model-S", ["i", "ids", "model-s"], []),
+        ("✅ Done ⚠\ufe0f", ["✅", "⚠", "done"], ["❌"]),
         ("東京と京都", ["東京", "京都", "と京都", "都", "京都 東京"], ["東京都", "京東"]),
         ("서버가 다운되었습니다", ["서버 다운"], ["버서"]),
         ("iPhone15를 第3章", ["iphone15 를", "iphone15를", "第3章", "3 章"], ["第4章"]),
         ("a\U0001faeab \u20c150 天\U000323b0気", ["b", "50", "\U000323b0気"], []),  # characters of Unicode 17
         ("สวัสดี\u200bครับ", ["ครับ", "ดีครับ", "คร"], ["ครบ"]),
-        ("Cook wanted", ["c", "c ", "wanted c"], ["c#", "c++", "c wanted"]),
+        ("Cook wanted", ["c", "c ", "c\u3000", "c\n", "wanted c"], ["c#", "c++", "c wanted"]),
     ],
 )
 def test_a_text_is_found_by_its_words(text: str, found: list[str], missed: list[str]) -> None:
@@ -94,6 +98,7 @@ def test_an_index_without_the_words_of_search_keeps_its_rule() -> None:
         ("C#", ["Needs \uff23\uff03, Go", "C developer"]),
         ("c# developer", ["C# developer", "Developer for C#", "C developer", "Developer for C"]),
         ("3.2.1", ["Version 3.2.1.", "Version 3.2.1.5", "Version 1.2.3"]),
+        ("3.2.1\tout\n", ["3.2.1 out", "Out: 3.2.1", "1.2.3 is out"]),
         ("a12", ["Order A12", "Order A123"]),
         ("東京 天気", ["東京天気予報", "東京の天気"]),
     ],
@@ -121,6 +126,14 @@ def test_both_rules_give_plain_words_the_same_scores(repeats: int) -> None:
     differing = {term for term, score in shared.scores.items() if own.scores.get(term) != score}
     assert differing == {"invoic", "invoice_id"}
     assert max(own.scores[word.term] for word in own.words if is_stop_word(word)) < min(shared.scores.values()) / 10
+
+
+def test_the_remembered_pieces_are_bounded_by_their_words(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkv.documents.search.vocabulary._CACHED_TERMS", 100)
+    known = _Pieces("english")
+    for first in range(0x4E00, 0x4E20):
+        assert known["".join(map(chr, range(first, first + 30)))]
+        assert sum(len(one.terms) for one in known.values()) <= 100
 
 
 def test_the_shortcuts_of_a_vocabulary_find_the_words_of_the_rule() -> None:

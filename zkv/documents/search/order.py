@@ -17,7 +17,7 @@ _APART: Final = ("", SEPARATOR, JOINER, SIGN, UNSPACED)  # the kinds that contin
 
 def codes_of(typed: str) -> list[str]:
     """Return what was typed with signs or digits, such as `c#` and `3.2.1`."""
-    pieces = [one.lstrip(_OPENING).rstrip(_CLOSING) for one in folded(typed).split(" ")]
+    pieces = [one.lstrip(_OPENING).rstrip(_CLOSING) for one in folded(typed).split()]
     return sorted({one for one in pieces if not _OF_CODES.isdisjoint(kinds(one))})
 
 

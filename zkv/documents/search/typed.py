@@ -21,7 +21,7 @@ class TypedText:
         found = list(runs(text, language))
         self.runs = [run for run in found if run.parts] or found
         self._language = language
-        self._end = len(text.rstrip(" "))
+        self._end = len(text.rstrip())
         self.clauses = list(dict.fromkeys([clause for run in self.runs for clause in self._clauses(run)]))
         self.phrases = [self._needles([run])[0] for run in self.runs if run.is_unspaced and len(run.parts) > 2]
         self.codes = codes_of(text)
@@ -38,8 +38,10 @@ class TypedText:
             return [Clause(None, run.parts[0].word.spelling, is_required=True, is_prefix=True)]
         if run.is_unspaced or not run.parts or is_contraction(run):
             return [self._clause(one, is_exact=run.is_unspaced) for one in run.joined]
-        joined = self._clause(run.joined[-1]) if run.joined else None
         parts = run.parts[:-1] if is_possessive(run, self._language) else run.parts
+        joined = self._clause(run.joined[-1]) if run.joined else None
+        if joined and len(joined.term or "") <= sum(len(one.word.spelling) for one in parts[:-1]):
+            joined = joined._replace(term=None)  # the stem of `vitamin-e` has lost a typed word
         return [self._clause(one)._replace(joined=joined) for one in parts]
 
     def _clause(self, placed: Placed, *, is_exact: bool = False) -> Clause:

@@ -26,7 +26,7 @@ _MAY_BE_CODE: Final = re.compile(r"(?<!\S)[a-z]*+[^\sa-z]\S*", re.ASCII)
 _TICK_CHARACTERS: Final = 16 * 1024
 _TICK_PIECES: Final = 1_024
 _CACHED_LENGTH: Final = 40  # of a piece
-_CACHED_PIECES: Final = 20_000  # for each language
+_CACHED_TERMS: Final = 50_000  # for each language; a piece counts as one more
 
 
 class _Piece(NamedTuple):
@@ -47,6 +47,7 @@ class _Pieces(dict[str, _Piece]):
 
     def __init__(self, language: str) -> None:
         self._language = language
+        self._terms = 0
 
     def __missing__(self, piece: str) -> _Piece:
         of_text = [one.term for one in text_words.words(piece, self._language) if not one.is_stop_word]
@@ -70,8 +71,10 @@ class _Pieces(dict[str, _Piece]):
         agrees = length == len(of_text) and of_text == [term for term in terms if term[-1] != STOP]
         result = _Piece(tuple(terms), tuple(words), length, in_order, agrees)
         if len(piece) <= _CACHED_LENGTH:
-            if len(self) >= _CACHED_PIECES:
+            self._terms += len(terms) + 1
+            if self._terms > _CACHED_TERMS:
                 self.clear()
+                self._terms = len(terms) + 1
             self[piece] = result
         return result
 

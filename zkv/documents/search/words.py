@@ -95,7 +95,7 @@ def is_stop_word(word: Word) -> bool:
 
 def is_possessive(run: Run, language: str) -> bool:
     """Return whether the last part is the `s` of `customer's`."""
-    return language == "english" and len(run.parts) > 1 and run.parts[-1].word.spelling == "s"
+    return language == "english" and len(run.parts) > 1 and run.parts[-1].word.term == f"s{STOP}"
 
 
 def is_contraction(run: Run) -> bool:
@@ -107,11 +107,12 @@ def _spaced(text: str, spans: list[tuple[int, int]], language: str) -> Run:
     lowers = [lower(text[start:end], language) for start, end in each(spans)]
     if len(spans) == 1:
         return Run([Placed(_word(lowers[0], language), *spans[0])], [])
-    are_stop_words = "'".join(lowers) in _stop_words(language)
+    elided = [folded(text[end]) == "'" for _, end in each(spans[:-1])]  # whether an apostrophe follows the part
+    are_stop_words = all(elided) and "'".join(lowers) in _stop_words(language)
 
     def placed(first: int, last: int) -> Placed:
         letters = "".join(lowers[first : last + 1])
-        is_minor = are_stop_words or (first > 0 and letters == "s")
+        is_minor = are_stop_words or (first > 0 and letters == "s" and elided[first - 1])
         return Placed(_stop_word(letters) if is_minor else _word(letters, language), spans[first][0], spans[last][1])
 
     places = range(len(spans))

@@ -2,10 +2,11 @@
 
 import random
 import unicodedata
+from enum import Enum
 from typing import Any
 
 import pytest
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, Field, HttpUrl, RootModel, SecretStr
 
 import zkv
 from tests.client.models.memory_database import database
@@ -92,6 +93,24 @@ def test_models_have_excerpts_by_their_own_names() -> None:
     for name in "subjet", "s":
         with pytest.raises(zkv.CodecError, match="field of an excerpt"):
             tickets.search("inv").with_excerpts(name)
+
+
+class Topic(Enum):
+    BILLING = "late invoices"
+
+
+class Link(BaseModel):
+    url: HttpUrl
+    topic: Topic
+    key: SecretStr
+    tags: RootModel[list[str]] = RootModel[list[str]](["invoiced"])
+
+
+def test_a_value_that_is_stored_as_text_has_an_excerpt_unless_it_is_secret() -> None:
+    links = database(Shop()).collection("links", Link, indexes=[zkv.Index([("$**", "text")])])
+    links.insert_one(Link(url=HttpUrl("https://example.org/invoice"), topic=Topic.BILLING, key=SecretStr("invoice 7")))
+    [(_, found)] = links.search("invoice").with_excerpts("url", "topic", "key", "tags")
+    assert list(map(shown, found.values())) == ["https://example.org/[invoice]", "late [invoices]", "", "[invoiced]"]
 
 
 @pytest.mark.parametrize(("fields", "length"), [((), 9), ((["subject"],), 9), (("subject",), 0), (("subject",), 1.5)])

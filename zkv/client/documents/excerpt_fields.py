@@ -1,6 +1,7 @@
 """Takes the texts for excerpts from a result itself, so an excerpt shows nothing that the result hides."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
+from enum import Enum
 from typing import Any
 
 from zkv.core.client.steps import Steps
@@ -38,17 +39,20 @@ class ExcerptFields:
         if self._bound is None:
             raise DocumentError("the text index was dropped during the search; create it again", Code.IndexNotFound)
         fields, excerpts = self._bound
-        language = fields.language_of(document)
-        return {path: excerpts.of(_texts(result, path.split(".")), language) for path in self._paths}
+        language, indexed = fields.language_of(document), {text.content for text in fields.texts(document)}
+        return {path: excerpts.of(_texts(result, path.split("."), indexed), language) for path in self._paths}
 
 
-def _texts(value: object, path: Sequence[str]) -> Iterator[str]:
+def _texts(value: object, path: Sequence[str], indexed: Container[str]) -> Iterator[str]:
+    """Yield the texts at a path. Another value, such as a URL, counts if it prints as one of the `indexed` texts."""
+    value = getattr(value, "root", None) if getattr(value, "__pydantic_root_model__", False) else value
     if isinstance(value, list | tuple | set | frozenset) and not (path and hasattr(value, "_fields")):
         for item in value:
-            yield from _texts(item, path)
+            yield from _texts(item, path, indexed)
     elif not path:
-        yield from [value] if isinstance(value, str) else ()
+        plain = value.value if isinstance(value, Enum) else value
+        yield from [str(plain)] if isinstance(plain, str) or (plain is not None and str(plain) in indexed) else ()
     elif isinstance(value, Mapping):
-        yield from _texts(value.get(path[0]), path[1:])
+        yield from _texts(value.get(path[0]), path[1:], indexed)
     else:
-        yield from _texts(getattr(value, path[0], None), path[1:])
+        yield from _texts(getattr(value, path[0], None), path[1:], indexed)

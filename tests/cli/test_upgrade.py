@@ -66,7 +66,8 @@ def scene(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -
 def test_status_names_the_command_until_it_has_run(scene: Scene) -> None:
     assert "`zkv upgrade finish`" in json.loads(scene.run("status", "--json")[1])["upgrade"]
     code, output = scene.run("upgrade", "finish")
-    assert (code, "The upgrade is finished, and has enabled data format" in output) == (0, True)
+    assert code == 0
+    assert all(one in output for one in ("The upgrade is finished, and has enabled", "data format", "`zkv migrate`"))
     assert json.loads(scene.run("upgrade", "finish", "--json")[1]) == {"finished": True, "enabled": []}
     assert json.loads(scene.run("status", "--json")[1])["upgrade"] is None
 

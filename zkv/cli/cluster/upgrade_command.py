@@ -37,5 +37,6 @@ def finish(
         print_json({"finished": True, "enabled": enabled})
     elif enabled:
         print(f"The upgrade is finished, and has enabled {', '.join(enabled)}.")
+        print("Now run `zkv migrate` for each app. It also rebuilds the text indexes.")
     else:
         print("The cluster has no unfinished upgrade, so nothing was changed.")

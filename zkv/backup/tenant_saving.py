@@ -73,7 +73,7 @@ def _copy(pages: Pages, is_wanted: Callable[[bytes], bool], write: Write) -> Ste
 
 def _ttls_ms(keys: list[bytes]) -> Steps[dict[bytes, int]]:
     """Read the present TTLs, because a range of a snapshot has none. A row that has ended since then gets the least."""
-    stored = (yield from result_of(read_rows(apps.TABLE, keys))) if keys else {}
+    stored = (yield from result_of(read_rows(apps.TABLE, tuple(keys)))) if keys else {}
     return {key: 1 if row is None else unpack_row_with_ttl(row)[1] or 1 for key, row in stored.items()}
 
 

@@ -195,6 +195,38 @@ def test_restore_begins_anew_after_a_change(cluster, client, tmp_path, monkeypat
     wait_until(lambda: not staged_names(client), "the drop of the first attempt's tables")
 
 
+def test_restore_does_not_continue_after_one_table_was_emptied(cluster, client, tmp_path, monkeypatch, capsys):
+    rows, tables = {b"%03d" % number: b"v" for number in range(40)}, ["kept", "cleared"]
+    for table in tables:
+        client.create_table(table, "range")
+        client.mput(rows, table=table)
+    parts = divide(cluster, tmp_path, tables, 10)
+    for table in tables:
+        client.drop_table(table)
+    interrupt(cluster, monkeypatch, tmp_path, after=parts - 2)
+    client.delete_range(prefix="0", table="cleared")
+    client.put("new", "row", table="cleared")
+    assert command(cluster, "restore", tmp_path) != 0
+    assert "--replace replaces them" in capsys.readouterr().err
+    assert command(cluster, "restore", tmp_path, "--replace") == 0
+    assert dict(client.scan(table="cleared")) == rows
+    wait_until(lambda: not staged_names(client), "the drop of the first attempt's journal")
+
+
+def test_restore_does_not_continue_after_that_of_another_backup(cluster, client, tmp_path, monkeypatch):
+    client.create_table("days", "range")
+    for day in "monday", "tuesday":
+        (tmp_path / day).mkdir()
+        client.mput({f"{number:03}": day for number in range(40)}, table="days")
+        divide(cluster, tmp_path / day, ["days"], 10)
+    client.drop_table("days")
+    interrupt(cluster, monkeypatch, tmp_path / "monday", after=2)
+    client.delete_range(prefix="0", table="days")
+    assert command(cluster, "restore", tmp_path / "tuesday") == 0
+    assert command(cluster, "restore", tmp_path / "monday") != 0
+    assert {value for _, value in client.scan(table="days")} == {b"tuesday"}
+
+
 def test_suspended_restore_writes_nothing_after_another_has_completed_it(cluster, client, tmp_path):
     save_rows(tmp_path, "twice", 10)
     words = ["restore", tmp_path, "--replace", "--processes", 1]

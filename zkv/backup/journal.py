@@ -8,7 +8,7 @@ An attempt sends rows only while the row has its version, and deletes it before 
 """
 
 import time
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import suppress
 from hashlib import sha256
 from secrets import randbits
@@ -97,14 +97,10 @@ class Journal:
         self.plan: Plan | None = None
         self.turn: Turn | None = None
         if self._target:
-            self._find(client, client.shard_map())
-
-    def _find(self, client: zkv.Client, shard_map: MapSnapshot) -> None:
-        for one in filter(None, [staged(info.name) for info in shard_map.tables]):
-            row = _plan_row(client, one.name) if one.target == self._target and _ids(shard_map, [one.name]) else None
-            plan = None if row is None else msgspec.msgpack.decode(row.value, type=Plan)
-            if row is not None and plan is not None and plan.tables == _ids(shard_map, plan.tables):
-                self.restore, self.plan, self._version = one.restore, plan, row.version
+            shard_map = client.shard_map()
+            for one, plan, version in _plans(client, shard_map, lambda one: one.target == self._target):
+                if plan.tables == _ids(shard_map, plan.tables):
+                    self.restore, self.plan, self._version = one.restore, plan, version
 
     @property
     def name(self) -> str:
@@ -124,6 +120,14 @@ class Journal:
     def ignore_earlier(self) -> None:
         """Do not continue the earlier attempt. The coordinator drops its journal when the new one exists."""
         self.restore, self.plan, self._version = randbits(32), None, 0
+
+    def drop_others(self, tables: Container[str]) -> None:
+        """Make sure that no other restore of one of these tables continues after this one. Raises ZkvError."""
+        client = self._client
+        for one, plan, _ in _plans(client, client.shard_map(), lambda one: one.restore != self.restore):
+            if any((found.target if (found := staged(name)) else name) in tables for name in plan.tables):
+                with suppress(NoSuchTable, AccessDeniedError):
+                    client.drop_table(one.name, timeout_s=self._timeout_s)
 
     def begin(self, tables: Iterable[str], queues: QueueChanges, *, is_staged: bool) -> None:
         """Take over the earlier attempt, or else record that the shares go into these tables. Raises ZkvError."""
@@ -152,6 +156,14 @@ class Journal:
         rows = self._client.scan(prefix=f"{step}/", table=self.name) if self.plan else ()
         return {int(key.partition(b"/")[2]): msgspec.msgpack.decode(value, type=Written) for key, value in rows}
 
+    def finds_emptied_table(self, step: str) -> bool:
+        """Whether a serving table has lost the samples of all shares for which this step is recorded."""
+        samples: dict[str, list[bytes]] = {}
+        for written in self.recorded(step).values():
+            for table, key in written.samples.items():
+                samples.setdefault(table, []).append(key)
+        return any(all(self._client.get(key, table=table) is None for key in keys) for table, keys in samples.items())
+
     def record(self, step: str, number: int, written: Written) -> None:
         """Record a step of a share. The caller has received the acknowledgements of all its rows."""
         if self.turn is None:
@@ -174,18 +186,20 @@ class Journal:
         self.abandon()
 
     def abandon(self) -> None:
-        """Drop the journal, so that the next attempt begins anew."""
+        """Drop the journal, so that the next attempt begins anew. If that fails, it stays for a day."""
         self.turn = self.plan = None
         if self._target:
-            drop_journals(self._client, [self.restore])
+            with suppress(ZkvError):
+                self._client.ask(admin.drop_table(self.name), timeout_s=_DROP_S).result()
 
 
-def drop_journals(client: zkv.Client, restores: Container[int]) -> None:
-    """Drop the journals of these restores, whose other tables then expire. After a failure, they stay for a day."""
-    with suppress(ZkvError):
-        for one in filter(None, [staged(info.name) for info in client.shard_map().tables]):
-            if one.restore in restores and one.is_journal:
-                client.ask(admin.drop_table(one.name), timeout_s=_DROP_S).result()
+def _plans(
+    client: zkv.Client, shard_map: MapSnapshot, is_wanted: Callable[[Staged], bool]
+) -> Iterator[tuple[Staged, Plan, int]]:
+    """Yield each wanted journal that has a plan, with that plan and its version."""
+    for one in filter(None, [staged(info.name) for info in shard_map.tables]):
+        if one.is_journal and is_wanted(one) and _ids(shard_map, [one.name]) and (row := _plan_row(client, one.name)):
+            yield one, msgspec.msgpack.decode(row.value, type=Plan), row.version
 
 
 def _ids(shard_map: MapSnapshot, names: Iterable[str]) -> dict[str, tuple[TableId, int]]:

@@ -31,7 +31,8 @@ class Written(Struct, array_like=True):
     """What remains of some pieces after their write: the rows that are held back, with their saved TTLs.
 
     `rows` counts all rows of the pieces, and `ended` those whose TTL had ended. `second` has the rows of step 2 by
-    table. `results` has the digests of the cached results that were written into a serving table.
+    table. `results` has the digests of the cached results that were written into a serving table. `samples` has, by
+    table, the key of one written row without a TTL.
     """
 
     rows: int = 0
@@ -40,6 +41,7 @@ class Written(Struct, array_like=True):
     second: dict[str, list[ArchivedRow]] = field(default_factory=dict)
     catalogue: list[ArchivedRow] = field(default_factory=list)
     results: set[bytes] = field(default_factory=set)
+    samples: dict[str, bytes] = field(default_factory=dict)
 
     def merge(self, other: "Written") -> None:
         """Add what remains of other pieces."""
@@ -107,7 +109,10 @@ class PieceWriter:
         rows = list(piece.rows)
         if table.name in (DOCUMENTS, gateways.TABLE):
             rows = [row for row in rows if not describes_gateway(table, row)]
-        self._writer.write(table.name, self._queues.adjusted(table.name, rows))
+        rows = self._queues.adjusted(table.name, rows)
+        if table.name not in self._written.samples and (key := next((row.key for row in rows if not row.ttl_ms), None)):
+            self._written.samples[table.name] = key
+        self._writer.write(table.name, rows)
 
     def _aged_rows(self, table: ArchivedTable, rows: list[ArchivedRow]) -> Sequence[ArchivedRow]:
         aged = self._ageing.piece(table, Rows(0, tuple(rows)))

@@ -25,7 +25,7 @@ from zkv.backup.format import (
     TenantHeader,
     rows_in,
 )
-from zkv.backup.journal import Journal, Plan, TakenOver, drop_journals
+from zkv.backup.journal import Journal, Plan, TakenOver
 from zkv.backup.obstacles import TableSize
 from zkv.backup.piece_writer import PieceWriter, Written, write_all
 from zkv.backup.queues import RestoredQueues
@@ -48,7 +48,6 @@ from zkv.core.formats.documents import RESTORE_MARK
 from zkv.core.formats.queues import PAUSED
 from zkv.core.formats.redis import is_redis_database
 from zkv.core.protocol.quotas import Quota
-from zkv.core.staged_names import staged as staged_name
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.documents.store.operations.collection_restores import SavedCatalogue, SavedCollection
@@ -231,10 +230,10 @@ class Restore:
         return Journal(self._client, subject, self._timeout_s)
 
     def _continues_in_place(self) -> bool:
-        """Whether an earlier attempt has written into the present tables, and nobody has emptied them since."""
+        """Whether an earlier attempt has written into the present tables, and nobody has emptied one since."""
         if self._journal.plan is None or self._journal.plan.is_staged:
             return False
-        if all(map(self._is_usable, self._checked.tables.values())):
+        if all(map(self._is_usable, self._checked.tables.values())) or self._journal.finds_emptied_table(EARLY):
             self._journal.ignore_earlier()
         return self._journal.plan is not None
 
@@ -306,8 +305,7 @@ class Restore:
             require_writable(self._client, self._checked.collections)
             require_rights(self._client, self._quotas, self._staged.names)
         with self.begun():
-            if others := {one.restore for one in map(staged_name, self._leftovers) if one} - {self._journal.restore}:
-                drop_journals(self._client, others)
+            self._journal.drop_others(self._checked.sizes)
             if self._journal.plan is not None:
                 self._continue(self._journal.plan, floor)
             elif self._staged is None:

@@ -11,13 +11,14 @@ from msgspec.structs import replace
 
 import zkv
 from zkv.backup.encryption import new_key
-from zkv.backup.format import Origin, read_archive
+from zkv.backup.format import ArchivedAccess, Header, Origin, read_archive
 from zkv.backup.locations import locate
 from zkv.backup.points.recording import Recorder, record_point
 from zkv.backup.saving import write_archive
 from zkv.cli.main import run
 from zkv.client import runners
 from zkv.client.queues.blocking import wall_ms
+from zkv.core.access.rules import Grant, Right, Role
 from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.formats import tasks
 from zkv.testing import run_jobs
@@ -168,6 +169,15 @@ def test_dry_run_refuses_as_the_restore_does_and_changes_nothing(client: zkv.Cli
     assert (status, "would replace all rows of: default" in output) == (0, True)
     assert json.loads(command("restore saved.zkv --dry-run --replace --json")[1])["replaced"] == ["default"]
     assert (client.get_entry("user").version, client.shard_map().tables) == (version, tables)
+
+
+def test_dry_run_refuses_users_for_a_cluster_without_keys(client: zkv.Client, command: Command) -> None:
+    access = ArchivedAccess((), (Role("readers", (Grant(right=Right.READ, tables="*"),)),))
+    with SAVED.open("wb") as file:
+        write_archive(file, Header(int(time.time()), 1, (), access), iter(()), lambda rows: None)
+    status, output = command("restore saved.zkv --dry-run")
+    assert (status, output) == command("restore saved.zkv")
+    assert (status, "--no-users" in output) == (2, True)
 
 
 def test_point_without_its_key_asks_for_the_key(client: zkv.Client, command: Command) -> None:

@@ -1,12 +1,14 @@
 """Saves the users and roles of a cluster in a backup, and restores them."""
 
 from collections.abc import Iterator
+from contextlib import contextmanager
+from secrets import token_hex
 from typing import Final
 
 import zkv
 from zkv.backup.format import ArchivedAccess
 from zkv.core.access.changes import changed_user, find_user, grants_of
-from zkv.core.access.rules import NO_LIMIT, AccessPolicy
+from zkv.core.access.rules import NO_LIMIT, AccessPolicy, Right
 from zkv.core.client.request import AdminRequest
 from zkv.core.client.users import requests
 from zkv.core.protocol.access_messages import AddPassword
@@ -35,11 +37,15 @@ def archived_access(client: zkv.Client) -> ArchivedAccess:
 
 def has_users(client: zkv.Client) -> bool:
     """Whether the cluster has users. Raises ZkvError, also if this client has no right to change them."""
-    try:
+    with _advised():
         return client.access_rules().has_users
-    except ZkvError as error:
-        error.advice = _ADVICE
-        raise
+
+
+def require_restorable(client: zkv.Client, access: ArchivedAccess, *, replace: bool) -> None:
+    """Raise the ZkvError with which `restore_access` would refuse, as in a cluster without keys. Nothing changes."""
+    if _allowed_changes(client, access, replace=replace):
+        with _advised():
+            client.ask(requests.revoke(token_hex(8), Right.READ, "*")).result()  # there is no such role
 
 
 def restore_access(client: zkv.Client, access: ArchivedAccess, *, replace: bool) -> None:
@@ -48,19 +54,29 @@ def restore_access(client: zkv.Client, access: ArchivedAccess, *, replace: bool)
     If an existing user or role differs from the saved one, `replace` overwrites it. Without `replace`, this raises
     InvalidRequest and changes nothing.
     """
-    if not access.users and not access.roles:
-        return
-    try:
-        present = client.access_rules().policy
-        differing = [] if replace else list(_differing(present, access))
-        for change in () if differing else _changes(present, access):
+    for change in _allowed_changes(client, access, replace=replace):
+        with _advised():
             _send(client, change, access)
+
+
+def _allowed_changes(client: zkv.Client, access: ArchivedAccess, *, replace: bool) -> list[AdminRequest[None]]:
+    if not access.users and not access.roles:
+        return []
+    with _advised():
+        present = client.access_rules().policy
+        if replace or not (differing := list(_differing(present, access))):
+            return list(_changes(present, access))
+    what = f"the cluster has other users or roles with names of the backup: {', '.join(differing)}"
+    raise InvalidRequest(what, advice=f"--replace overwrites them, {_ADVICE}")
+
+
+@contextmanager
+def _advised() -> Iterator[None]:
+    try:
+        yield
     except ZkvError as error:
         error.advice = _ADVICE
         raise
-    if differing:
-        what = f"the cluster has other users or roles with names of the backup: {', '.join(differing)}"
-        raise InvalidRequest(what, advice=f"--replace overwrites them, {_ADVICE}")
 
 
 def mirror_access(client: zkv.Client, access: ArchivedAccess) -> None:

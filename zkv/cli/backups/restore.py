@@ -23,6 +23,7 @@ from zkv.backup.selection import Selection
 from zkv.backup.shared_writing import Shared
 from zkv.backup.shares import Sharing, sharing_of
 from zkv.backup.tuned_settings import restore_settings
+from zkv.backup.users import require_restorable
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
 from zkv.cli.backups.restore_output import note_held_jobs, print_plan, print_result
@@ -163,6 +164,7 @@ def restore_archive(
             require_own_cluster(checked.running_apps, checked.header, client.shard_map().cluster)
         ageing = None if keeps_ttls or selection.is_copy else ageing_by_clock_of(client, checked.header)
         job = Restore(client, checked, timeout_s, replace=replace, ageing=ageing, shared=shared)
+        require_restorable(client, checked.access, replace=replace)
         if sharing is not None and (done := job.count_done()):
             note(
                 f"an interrupted restore has written {done:,} of {len(sharing.shares.sizes):,} parts, which are skipped"

@@ -69,7 +69,8 @@ class Processes[State]:
             result = connection.recv()
         except EOFError, OSError:
             child = self._children[connection]
-            raise OSError(errno.ECHILD, f"its process {child.pid} has ended with code {child.wait()}") from None
+            what = f"the process {child.pid}, which shared the work, has ended with code {child.wait()}"
+            raise OSError(errno.ECHILD, what) from None
         if isinstance(result, ZkvError | OSError):
             raise result
         return result

@@ -70,6 +70,7 @@ class Selection(NamedTuple):
             raise InvalidRequest("--run-tasks contradicts --pause-tasks", advice="give one of them")
         if self.runs_tasks and (self.tenants or self.is_copy or not has_apps):
             advice = "leave it out; a copy runs its jobs after `zkv queues resume` or `zkv tenants release-jobs`"
+            advice = "restore the apps and the tenants by two commands" if self.apps and self.tenants else advice
             raise InvalidRequest("--run-tasks is only for whole apps under their own names", advice=advice)
         for name in self.apps:
             require_app_name(name)

@@ -38,11 +38,13 @@ class TextSearch(dict[str, Any]):
 
     Every matching document has a word for one of the `clauses`, and for each required one. `adds_score` says that a
     pipeline needs the score, so the documents must get the field `SCORE_FIELD`. `has_own_words` says that the clauses
-    select words of `zkv.documents.search`, and `reorders` that `distance` can change the order by score.
+    select words of `zkv.documents.search`, and `reorders` that `distance` can change the order by score. With
+    `line_parts`, a document matches just if it has all clauses, and its `line` has all these.
     """
 
     has_own_words = False
     reorders = False
+    line_parts: Sequence[str] = ()
     index: object = None  # for which the planner has called `use`
 
     def __init__(self, operand: Mapping[str, Any]) -> None:
@@ -145,19 +147,20 @@ class _TypedSearch(TextSearch):
         """Bind the search to a text index, and read the text by the rule of that index."""
         self._typed = TypedText(self["$search"], fields.language) if has_own_words else None
         self.has_own_words, self.reorders = has_own_words, self._typed is not None and self._typed.reorders
+        self.line_parts = () if self._typed is None else self._typed.phrases
         super().use(fields)
 
     def matches(self, document: Mapping[str, Any]) -> bool:
         """Return whether the document has all words."""
         if not self.score(document):
             return False
-        if self._typed is None or not self._typed.phrases:
+        if not self.line_parts:
             return True
-        return all(map(line(self._used().texts(document), with_codes=False).__contains__, self._typed.phrases))
+        return all(map(line(self._used().texts(document), with_codes=False).__contains__, self.line_parts))
 
     def sufficient_clauses(self) -> list[list[Clause]]:
         """List the one set of all clauses, unless there are none, or the order of a document's words decides too."""
-        return [self.clauses] if self.clauses and not (self._typed and self._typed.phrases) else []
+        return [self.clauses] if self.clauses and not self.line_parts else []
 
     def distance(self, document: Mapping[str, Any]) -> int:
         """Return how far a match is from having exactly the typed text. 0 is the least."""

@@ -76,3 +76,13 @@ def test_both_ways_rank_alike(seed, monkeypatch):
         ways.usual.c.delete_one({"_id": rng.randrange(200)})
         filter = rng.choice([{}, {}, {"at": {"$gt": 0}}, {"at": {"$mod": [7, 1]}}, {"at": {"$not": {"$mod": [7, 1]}}}])
         compare(ways, typed(rng), filter, rng.choice(SORTS), rng)
+
+
+def test_a_copy_reads_no_text_to_count_a_long_word_without_spaces(monkeypatch):
+    ways = BothWays()
+    ways.usual.c.create_index([("t", "text")])
+    ways.usual.c.insert_many([{"_id": id, "t": text} for id, text in enumerate(["東京都庁", "東京と京都", "新東京都"])])
+    search = ways.copied.c.search("東京都")
+    assert ways.is_answered(search.count)
+    monkeypatch.setattr("zkv.documents.text.search.line", None)
+    assert search.count() == 2

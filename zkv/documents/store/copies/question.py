@@ -22,7 +22,7 @@ from zkv.documents.store.catalogue.forms import Form
 from zkv.documents.store.copies import keys
 from zkv.documents.store.copies.columns import Definition
 from zkv.documents.store.copies.selections import AllOf, AnyOf, Between, ByTexts, InRanges, Not, Selection
-from zkv.documents.store.copies.words import HasWord, of_text
+from zkv.documents.store.copies.words import HasWord, InLine, of_text
 from zkv.documents.store.indexes.text import TEXT
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.planning.index_ranges import joined
@@ -153,6 +153,8 @@ class Question:
         self.clauses = list(map(having.__getitem__, search.clauses))
         self.compare(column.paths)
         required = [part for one, part in having.items() if one.is_required]
+        if search.line_parts:
+            return AllOf([*required, InLine(column.name, search.line_parts)])
         necessary = AllOf(required) if required else AnyOf(list(having.values()))
         sufficient = [[having[one] for one in some] for some in search.sufficient_clauses()]
         return (

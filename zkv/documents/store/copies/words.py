@@ -188,6 +188,21 @@ class HasWord(Selection):
         return self._found
 
 
+class InLine(Selection):
+    """Holds for a document whose `line` has all these parts."""
+
+    def __init__(self, name: Hashable, parts: Sequence[str]) -> None:
+        self._name, self._parts = name, parts
+
+    def select(self, columns: Columns, within: set[int]) -> Selected:
+        """See `Selection`."""
+        column = columns[self._name]
+        assert isinstance(column, WordColumn)
+        for part in self._parts:
+            within = {slot for slot in each(within) if part in column.lines[slot]}
+        return Selected(within, within)
+
+
 def _swapped(word: str) -> str:
     term, _, spelling = word.partition(" ")
     return f"{spelling} {term}"

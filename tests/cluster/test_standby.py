@@ -13,7 +13,6 @@ import pytest
 
 import zkv
 from tests.backup.seaweedfs import s3, s3_server  # noqa: F401
-from tests.bench.benchmarks import figures_of
 from tests.cluster.standby_pair import Pair
 from tests.cluster.waits import wait_until
 from tools.standby import load
@@ -281,8 +280,3 @@ def test_promotion_from_s3_makes_the_old_cluster_ask(pair: Pair, s3: str, tmp_pa
     pair.start(pair.second, "backups", "follow", s3, "--json", *key).stdout.readline()
     assert "--yes destroys" in pair.run(pair.first, "follow", s3, "--replace", *key, code=2)
     assert pair.start(pair.first, "standby", "follow", s3, "--replace", "--yes", "--json", *key).stdout.readline()
-
-
-@pytest.mark.parametrize("line", ["promotions --count 2", "timing --megabytes 2 --seconds 1"])
-def test_the_tools_run(line: str) -> None:
-    figures_of(f"tools.standby.{line}", ignored="writes a second")

@@ -146,6 +146,25 @@ def test_the_shortcuts_of_a_vocabulary_find_the_words_of_the_rule() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 4))])
+def test_a_focus_changes_no_score_and_no_distance(seed: int) -> None:
+    rng = random.Random(seed)
+    plain = "dying died dy d a I the The then e-mail email mail can't Bob's 3.2 C# 🔥 - skies sky"
+    for _ in range(150):
+        words = rng.sample(plain.split(), 6) + drawn_text(rng)[1][: rng.choice((0, 3))]
+        language, typed = (
+            rng.choice(("english", "english", "german")),
+            " ".join(rng.choices(words, k=rng.randint(1, 3))),
+        )
+        texts = [" ".join(rng.choices(words, k=rng.randint(1, 12))) for _ in range(2)]
+        typed, found = typed[: len(typed) - rng.randrange(3)], []
+        for needs_all in (False, True):
+            search: Any = bound(typed, language)
+            search._typed.focus._needs_all |= needs_all
+            found.append([ask({"text": texts}) for ask in (search.score, search.matches, search.distance)])
+        assert found[0] == found[1], (typed, texts)
+
+
 def test_all_characters_make_the_same_plain_words_in_both_canonical_forms() -> None:
     def words(text: str) -> list[Any]:
         return [one.word for run in runs(text, "none") for one in run.indexed]

@@ -6,12 +6,12 @@ from typing import Any
 import bson
 import pytest
 
-from tests.documents.store.searched import forms
+from tests.documents.store.searched import forms, work_of_best
 from tests.documents.store.shop import USERS, Shop, ids_of, shop_with
 from tests.documents.store.stepping import all_of, at_each_step, keep_house, restore
 from tests.documents.store.tenant_shop import APP, INVOICES, TenantShop
 from zkv.documents.search.order import REORDERED
-from zkv.documents.search.vocabulary import read_texts
+from zkv.documents.search.vocabulary import read_texts, scores_of_text
 from zkv.documents.store.catalogue.index_usage import IndexUses, Reads
 from zkv.documents.store.index_builds.templates import Wanted, replace_template
 from zkv.documents.store.indexes.entries import entries_of
@@ -137,6 +137,7 @@ def test_text_scores_are_shared_only_where_they_are_equal(language: str) -> None
     for _ in range(300):
         texts = [Text(" ".join(rng.choices(words, k=rng.randint(1, 3))), language, 2) for _ in range(rng.randint(1, 2))]
         (scores, _), agrees = read_texts(texts)
+        assert scores_of_text(texts) == vocabulary(texts).scores, texts
         if agrees:
             shared += 1
             assert {term: one for term, one in scores.items() if term[-1] != "!"} == vocabulary(texts).scores, texts
@@ -207,6 +208,11 @@ def test_a_sorted_search_reads_and_tests_few_documents(
     assert found == wanted
     assert matches.documents_examined <= documents
     assert len(seen) <= tested
+
+
+def test_enough_matches_with_the_words_side_by_side_end_the_read(tickets: Shop) -> None:
+    assert work_of_best(tickets, search_filter("invoice is late"), 10)[:2] == (10, 15)
+    assert work_of_best(tickets, search_filter("late invoice"), 10)[:2] == (10, REORDERED)
 
 
 def test_groups_of_a_search_take_their_first_documents(tickets: Shop) -> None:

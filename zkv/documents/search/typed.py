@@ -1,9 +1,10 @@
 """Reads what a user has typed into a search box. It has no syntax, and a result needs all of its words."""
 
 from zkv.documents.search.order import codes_of, distance
-from zkv.documents.search.vocabulary import sequences
+from zkv.documents.search.vocabulary import Focus, sequences
 from zkv.documents.search.words import Placed, Run, is_contraction, is_possessive, is_stop_word, runs
 from zkv.documents.text.clauses import Clause
+from zkv.documents.text.words import Word
 
 
 class TypedText:
@@ -14,6 +15,7 @@ class TypedText:
     - `runs`: those that count.
     - `phrases`: the `line` of a match has each of these. They stand for three or more letters without spaces.
     - `codes`: what was typed with signs or digits, such as `c#` and `3.2.1`.
+    - `focus`: reads what the clauses, the phrases and `distance` need of a document.
     - `reorders`: two matches can have different values of `distance`.
     """
 
@@ -24,6 +26,7 @@ class TypedText:
         self._end = len(text.rstrip())
         self.clauses = list(dict.fromkeys([clause for run in self.runs for clause in self._clauses(run)]))
         self.phrases = [self._needles([run])[0] for run in self.runs if run.is_unspaced and len(run.parts) > 2]
+        self.focus = Focus(_words(self.runs), _words([*self.runs[-1:], *[run for run in found if run.is_unspaced]]))
         self.codes = codes_of(text)
         self._side_by_side = self._needles(self.runs) if len(self.runs) > 1 else [""]
         self.reorders = bool(self.runs) and (len(self.runs) > 1 or bool(self.codes))
@@ -53,3 +56,7 @@ class TypedText:
     def _needles(self, some: list[Run]) -> list[str]:
         end = "" if some[-1].indexed[-1].end == self._end else " "
         return [one + end for one in dict.fromkeys(sequences(some))]
+
+
+def _words(some: list[Run]) -> list[Word]:
+    return [one.word for run in some for one in (*run.parts, *run.joined)]

@@ -1,7 +1,7 @@
 """The operator `$text`, and its variant for a search box: which documents they find, and their scores."""
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from math import fsum
 from typing import Any, Final, NamedTuple
 
@@ -9,7 +9,7 @@ from zkv.documents import limits
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import each, tick
 from zkv.documents.search.typed import TypedText
-from zkv.documents.search.vocabulary import line, search_vocabulary
+from zkv.documents.search.vocabulary import line
 from zkv.documents.text.clauses import Clause, typed_clauses
 from zkv.documents.text.fields import Text, TextFields, Vocabulary, vocabulary
 from zkv.documents.text.languages import language_named
@@ -69,7 +69,7 @@ class TextSearch(dict[str, Any]):
 
     def selects_word_of(self, document: Mapping[str, Any]) -> bool:
         """Return whether any clause selects a word of the document."""
-        found = self._vocabulary(self._used().texts(document))
+        found = self._vocabulary(tuple(self._used().texts(document)))
         return any(clause.score(found) for clause in each(self.clauses))
 
     def matches(self, document: Mapping[str, Any]) -> bool:
@@ -96,8 +96,8 @@ class TextSearch(dict[str, Any]):
         """Return the `distance` of the document with this `line`."""
         return 0
 
-    def _vocabulary(self, texts: Iterable[Text]) -> Vocabulary:
-        return search_vocabulary(texts) if self.has_own_words else vocabulary(texts)
+    def _vocabulary(self, texts: Sequence[Text]) -> Vocabulary:
+        return vocabulary(texts)
 
     def _read_text(self, language: str) -> None:
         self._wanted, self._excluded = _parse(self["$search"])
@@ -164,12 +164,16 @@ class _TypedSearch(TextSearch):
 
     def distance(self, document: Mapping[str, Any]) -> int:
         """Return how far a match is from having exactly the typed text. 0 is the least."""
-        with_codes = self._typed is not None and bool(self._typed.codes)
-        return self.distance_of(line(self._used().texts(document), with_codes=with_codes))
+        if (typed := self._typed) is None:
+            return 0
+        return typed.distance(line(self._used().texts(document), typed.focus, with_codes=bool(typed.codes)))
 
     def distance_of(self, line: str) -> int:
         """Return the `distance` of the document with this `line`."""
         return 0 if self._typed is None else self._typed.distance(line)
+
+    def _vocabulary(self, texts: Sequence[Text]) -> Vocabulary:
+        return vocabulary(texts) if self._typed is None else self._typed.focus.vocabulary(texts)
 
     def _read_text(self, language: str) -> None:
         self.clauses = typed_clauses(self["$search"], language) if self._typed is None else self._typed.clauses

@@ -22,7 +22,7 @@ from typing import Final
 
 from zkv.documents.errors import Code
 from zkv.documents.meter import each
-from zkv.documents.search.vocabulary import read_texts
+from zkv.documents.search.vocabulary import read_texts, scores_of_text
 from zkv.documents.search.words import STOP
 from zkv.documents.store.catalogue.index_library_versions import has_own_words
 from zkv.documents.store.indexes.kind import single_value
@@ -95,7 +95,7 @@ def _of_one_rule(texts: Sequence[Text]) -> list[_Scored]:
 
 def _of_both_rules(texts: Sequence[Text]) -> list[_Scored]:
     (scores, words), agrees = read_texts(texts)
-    of_text = scores if agrees else vocabulary(texts).scores
+    of_text = scores if agrees else scores_of_text(texts)
     differing = () if agrees else {term for term, score in each(scores.items()) if of_text.get(term) != score}
     found = [(_columns(word, word.term not in differing), scores[word.term]) for word in each(words)]
     for term, score in () if agrees else each(of_text.items()):

@@ -477,10 +477,10 @@ class Matches(PlanChoice):
         """Read only the matches that can be among the results, if the source tells that. There is no contest."""
         assert self._opened is not None
         reorders = TIES not in self._query.sort and reordering(self._query) is not None  # a page does that itself
-        most = max(most, REORDERED) if most is not None and reorders else most
-        found, best = SortedDocuments(most, self._state.disk), BestMatches(search, self._query, most)
-        self._page_rows = min(self._page_rows, best.wanted)
+        most, closest = (max(most, REORDERED), most) if most is not None and reorders else (most, None)
+        found, best = SortedDocuments(most, self._state.disk), BestMatches(search, self._query, most, closest)
         while not self.is_finished:
+            self._page_rows = min(self._page_rows, best.wanted + self._examined - best.certain)  # more after misses
             page = yield from self._filtered_page(best.wanted)
             found.add(page, with_ties(self.sort_keys(page), page, 1))
             self.is_finished = self.is_finished or best.is_complete_with(page, self._opened.best_unread)

@@ -62,6 +62,7 @@ def test_each_range_ages_by_the_clock_of_its_shard() -> None:
 def test_a_switch_counts_until_its_cluster_takes_over_again() -> None:
     switches, taken = [Switch(5, "", "a"), Switch(6, "id", "a")], Claim(6, is_firm=True, cluster="b")
     assert (switch_of("a", switches, [taken]), successor_of("a", [taken])) == (switches[1], taken)
+    assert switch_of("a", switches[1:], []) is None, "an undo has deleted the beginning"
     claims = [taken, Claim(9, is_firm=True, cluster="a"), Claim(10, is_firm=False, cluster="c")]
     assert (switch_of("a", switches, claims), successor_of("a", claims)) == (None, None)
 

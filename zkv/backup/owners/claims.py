@@ -21,9 +21,13 @@ class Switch(NamedTuple):
 
 
 def switch_of(cluster: str, switches: Iterable[Switch], claims: Iterable[Claim]) -> Switch | None:
-    """Return the last record of the cluster's planned switch, unless it has adopted the location again since."""
+    """Return the last record of the cluster's planned switch, unless it has adopted the location again since.
+
+    A last point counts only beside the record of the beginning, which an undo deletes before the cluster serves.
+    """
     since_ms = max([one.after_ms for one in claims if one.cluster == cluster and one.is_firm], default=0)
-    return max([one for one in switches if one.cluster == cluster and one.time_ms > since_ms], default=None)
+    found = [one for one in switches if one.cluster == cluster and one.time_ms > since_ms]
+    return None if all(one.point for one in found) else max(found)
 
 
 def last_adopter(claims: Iterable[Claim]) -> str:

@@ -150,12 +150,21 @@ class Promotion:
         return Claim(point_ms, is_firm=True, cluster=cluster_name(self._site.client.shard_map().cluster))
 
     def _adopt_planned(self, last: Point) -> None:
-        """Claim the location, and then read the switch again. `undo` does the reverse, so one sees the other."""
+        """Claim the location, and then read its marks. So this sees an `undo` or another standby, or they see this."""
         location, claim = self._source.location, self._claim(last.name.time_ms)
         _briefly(partial(write_mark, location, claim))
-        if (switch := self._switch()) is None or switch.point != last.name.id:
-            location.delete(file_of(claim))
-            raise NotPossible("the planned switch was undone or repeated", advice="this cluster stays a standby")
+        files, _ = _briefly(partial(location.store.children, ""))
+        claims = claims_in(files)
+        switch = switch_of(cluster_name(self._source.cluster), switches_in(files), claims)
+        rivals = [one.cluster for one in claims if one.is_firm and one.after_ms >= claim.after_ms]
+        if switch is None or switch.point != last.name.id:
+            what, advice = "the planned switch was undone or repeated", "this cluster stays a standby"
+        elif rival := next((one for one in rivals if one != claim.cluster), ""):
+            what, advice = f"cluster {rival} has taken over", f"follow it by --cluster; if it is lost, {_AT_ONCE}"
+        else:
+            return
+        location.delete(file_of(claim))
+        raise NotPossible(what, advice=advice)
 
     def _adopt(self, point_ms: int) -> bool:
         try:

@@ -34,11 +34,13 @@ def switch(site: Site, location: Location, note: Callable[[str], None]) -> Point
     settings = Settings(latest.name.every_ms / 1_000, 0, latest.keep_ms / 1_000, None, users, site.timeout_s)
     writer = Follower(site.client, location, settings, note, lambda point: None)
     trial = writer.save_point()  # so a missing right or key ends the command while the cluster still serves
-    write_mark(location, Switch(trial.name.time_ms, "", cluster_name(cluster)))
+    write_mark(location, begun := Switch(trial.name.time_ms, "", cluster_name(cluster)))
     try:
         change_role(site.client, RoleKind.SWITCHED, role.epoch)
         last = writer.save_point().name
         write_mark(location, Switch(last.time_ms, last.id, cluster_name(cluster)))
+        if begun not in switches_in(location.store.children("")[0]):
+            raise NotPossible("the switch was undone meanwhile")
     except ZkvError as error:
         failure = error.with_effect("unknown")
         failure.advice = _UNFINISHED

@@ -25,20 +25,26 @@ from zkv.backup.standby import applying
 from zkv.backup.standby.journal import TABLE, Applying, Copy, Journal, Reloading, State, copy_of
 from zkv.backup.standby.source import Source
 from zkv.backup.tables import create_table, raise_versions, require_nodes, restored_version_floor
-from zkv.backup.users import mirror_access
+from zkv.backup.users import has_users, mirror_access
 from zkv.client.callback_client import CallbackClient
 from zkv.client.runners import run
 from zkv.core.client import admin, roles
 from zkv.core.client.steps import result_of
+from zkv.core.protocol.new_forms import ROLES
 from zkv.core.protocol.quotas import Quota
 from zkv.core.protocol.roles import ClusterRole, Progress, RoleKind
+from zkv.core.shardmap.messages import finished_in
 from zkv.core.staged_names import staged
-from zkv.errors import NoSuchTable, NotServing, ZkvError
+from zkv.errors import NoSuchTable, NotPossible, NotServing, ZkvError
 from zkv.ids import TableId
 
 _REPORT_S: Final = 1.0  # each report is a command of the coordinators
 _QUIET_REPORTS: Final = 5  # then an unchanged progress is reported as a sign of life
 _VERSIONS_APART: Final = 2**30  # a raise puts the versions much further above those of the source
+_NO_ROOM: Final = (  # for the first load, and for a reload. A standby refuses the `zkv table drop` of a restore.
+    "add disk space if that lacks, or stop the follower, run `zkv standby undo`, drop the tables, and follow again",
+    "add disk space if that lacks, or let an empty cluster follow",
+)
 
 
 class Site(NamedTuple):
@@ -50,7 +56,8 @@ class Site(NamedTuple):
 
 
 def role_of(client: zkv.Client) -> ClusterRole:
-    """Return the role of the cluster. Raises ZkvError."""
+    """Return the role of the cluster. Raises ZkvError, and NotPossible before its upgrade is finished."""
+    ROLES.require(finished_in(client.shard_map()))  # a coordinator of the last release would not reply
     return client.ask(roles.role()).result()
 
 
@@ -131,8 +138,14 @@ class Standby:
         sharing, way = sharing_of(archive, None), (self._address, self._timeout_s, self.epoch)
         checked = check(archive, selection, lambda rows: None, users=False, sharing=sharing)._replace(quotas=[])
         shared = None if sharing is None else Shared(sharing, partial(_client, *way), partial(_driver, *way))
-        job = Restore(self._client, checked, self._timeout_s, replace=True, shared=shared)
-        self._set_users(copy)
+        obstacles.require_finished(self._client.shard_map(), checked.header)  # that refusal keeps its advice
+        try:
+            job = Restore(self._client, checked, self._timeout_s, replace=True, shared=shared)
+        except NotPossible as error:
+            error.advice = _NO_ROOM[self.state.whole is not None]
+            raise
+        if not has_users(self._client):  # a cluster without keys refuses them. Present ones stay for an `undo`.
+            self._set_users(copy)
         if job.is_staged and self.state.whole is not None:
             self._save(replace(self.state, begun=Reloading(copy, tuple(self._table_ids().values()))))
         else:

@@ -21,6 +21,7 @@ from zkv.monitoring import gateways
 
 _POLL_S: Final = 1.0
 _POLLS_PER_POINT: Final = 5
+_OVERDUE: Final = 1.5  # intervals. Only then are the other logs listed, whose number can grow without a limit.
 _RETRY_S: Final = 1.0
 _LOAD_AGAIN_S: Final = 30.0  # a load that has failed can have read much
 _SILENT_S: Final = 30.0  # then a superseded follower takes over again
@@ -167,7 +168,7 @@ class Following:
                 standby.problem = ""
         if name is None:
             return lambda: time.sleep(min(_POLL_S, every_s / _POLLS_PER_POINT))
-        self._search_at_s, self._lone_since_s = now_s + every_s, None
+        self._search_at_s, self._lone_since_s = now_s + _OVERDUE * every_s, None
         return lambda: self._apply(standby, name)
 
     def _has_gap(self, later: list[PointName], now_s: float) -> bool:

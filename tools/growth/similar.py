@@ -1,7 +1,7 @@
 """Measures the guide's recipe "Similar documents": python -m tools.growth.similar
 
-One tenant has the vectors, on one node. The first report loads the copy. Each round then runs the report for another
-document, replaces a vector, and runs it again. The last result must equal that of a comparison in Python.
+One tenant has the vectors, on one node. The first report loads the copy. Each round then runs the report, replaces a
+vector, and runs it for another document. The last result must equal that of a comparison in Python.
 """
 
 import math
@@ -10,10 +10,9 @@ import time
 from dataclasses import dataclass
 from itertools import batched
 from random import Random
-from statistics import median
 
 import zkv
-from tools.harness import Bench, benchmark
+from tools.harness import Bench, Figures, benchmark
 
 
 @dataclass
@@ -40,17 +39,20 @@ def measure(bench: Bench, documents: int = 20_000, numbers: int = 384, rounds: i
         found[:] = [row["id"] for row in app.sql(query).to_list()]
         return (time.monotonic() - began_s) * 1_000
 
+    def one_round() -> Figures:
+        warm_ms, changed = report_ms(asked[-1]), asked.pop()
+        changed.vector = [number + rng.gauss() for number in asked[-1].vector]
+        answers.replace_one({"id": changed.id}, changed)
+        return {"warm_ms": warm_ms, "after_a_write_ms": report_ms(asked[-1])}
+
+    asked = rng.sample(stored, rounds + 1)
     app.tenants.create("large")
     with app.tenant("large"):
         for batch in batched(stored, 500, strict=False):
             answers.insert_many(batch)
-        first_ms, warm_ms, written_ms = report_ms(stored[0]), [], []
-        for own, changed in batched(rng.sample(stored, 2 * rounds), 2, strict=True):
-            warm_ms.append(report_ms(own))
-            changed.vector = [number + rng.gauss() for number in own.vector]
-            answers.replace_one({"id": changed.id}, changed)
-            written_ms.append(report_ms(own))
-    bench.record("ms", {"first": first_ms, "warm": median(warm_ms), "after a write": median(written_ms)})
+        bench.record("the first report", {"ms": report_ms(stored[0])})
+        bench.compare("later reports", {"zkv": one_round}, rounds)
+    (own,) = asked
     stored.remove(own)
     stored.sort(key=lambda one: -math.sumprod(one.vector, own.vector) / math.hypot(*one.vector))
     if found != [one.id for one in stored[:5]]:

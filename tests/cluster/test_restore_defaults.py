@@ -76,6 +76,25 @@ def test_rows_lose_the_age_of_the_backup(client: zkv.Client, command: Command) -
         assert client.get_entry("token", table=table).ttl_s > 500
 
 
+def test_cluster_whose_clock_is_before_the_backup_revives_no_row(client: zkv.Client, command: Command) -> None:
+    client.put("token", "abc", ttl_s=1_000)
+    command("backup saved.zkv --table default")
+    client.delete("token")
+    change_origin(older_s=-86_400)
+    status, output = command("restore saved.zkv")
+    assert (status != 0, "--keep-ttls" in output, client.get("token")) == (True, True, None)
+    assert (command("restore saved.zkv --keep-ttls")[0], client.get("token")) == (0, b"abc")
+
+
+def test_job_whose_lease_has_ended_runs_again(client: zkv.Client, command: Command) -> None:
+    client.queue("mail", lease_s=1_000).put("hello")
+    assert client.queue("mail", lease_s=1_000).claim(timeout_s=30) is not None
+    command("backup saved.zkv")
+    change_origin(older_s=5_000)
+    assert command("restore saved.zkv --replace")[0] == 0
+    assert client.queue("mail", backoff_s=0.01).claim(timeout_s=30).value == "hello"
+
+
 @pytest.mark.parametrize("selection", ["", "--app shop"])
 def test_delayed_job_keeps_the_rest_of_its_delay(client: zkv.Client, command: Command, selection: str) -> None:
     app = client.app("shop")

@@ -1,16 +1,24 @@
 """A standby when commands overlap, fail or are undone."""
 
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from tests.cluster.standby_pair import Pair
+from tests.cluster.waits import wait_until
 from zkv.backup.owners.claims import Claim
 from zkv.backup.owners.marks import switches_in, write_mark
+from zkv.backup.points import follower
+from zkv.backup.points.follower import Settings
 from zkv.backup.restoring import Restore
 from zkv.backup.standby import switching
+from zkv.backup.standby.following import has_own_writes
+from zkv.backup.standby.source import Source
 from zkv.backup.standby.standby import role_of
 from zkv.core.access.scram import make_verifier
 from zkv.core.client.users import requests
@@ -78,3 +86,27 @@ def test_a_reload_without_a_second_copy_gives_advice_that_a_standby_can_follow(p
     pair.full()
     with pytest.raises(NotPossible, match="empty cluster"):
         standby.load(pair.source.latest())
+
+
+def test_a_backup_service_may_start_before_the_follower(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    def pause(_: float) -> None:
+        turns.append(len(resumed))
+        if len(turns) == 3:
+            pair.run(pair.second, "promote")
+
+    first = pair.full()
+    wait_until(lambda: time.time() > first.name.time_ms / 1_000 + 1, "a further backup gets a later name")
+    backup = pair.start(pair.second, "backups", "follow", pair.path, "--json")
+    assert backup.stdout.readline()
+    backup.kill()
+    assert not has_own_writes(pair.new, pair.source, role_of(pair.new))
+    assert has_own_writes(pair.old, Source(str(pair.path), (), pair.new.shard_map().cluster), role_of(pair.old))
+    pair.follower()
+    role_of(pair.new)
+    turns, resumed, settings = [], [], Settings(0.2, 3_600, 3_600, None, users=True, timeout_s=30)
+    job = follower.Follower(pair.new, pair.location, settings, print, lambda point: 1 / 0)
+    monkeypatch.setattr(job, "_resume", lambda: resumed.append(True))
+    monkeypatch.setattr(follower, "time", SimpleNamespace(**{**vars(time), "sleep": pause}))
+    with ThreadPoolExecutor() as thread, pytest.raises(ZeroDivisionError):
+        job.run(thread)
+    assert turns == [0, 0, 0], "it lists no logs while it waits"

@@ -29,10 +29,13 @@ from zkv.backup.retention import Policy, prune, record_policy
 from zkv.backup.tuned_settings import archived_settings
 from zkv.backup.users import archived_access
 from zkv.client.runners import run
+from zkv.core.client import roles
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.transactions.open_snapshot import OpenSnapshot
 from zkv.core.protocol.backups import BackupKind
 from zkv.core.protocol.quotas import Quota
+from zkv.core.shard.roles import IS_STANDBY
+from zkv.core.shardmap.messages import role_in
 from zkv.errors import InvalidRequest, NoSuchTable, NotPossible, NotServing, SnapshotGone, ZkvError
 
 _RETRY_S: Final = 1.0
@@ -123,6 +126,7 @@ class Follower:
             try:
                 self._check()
                 if self._last is None:
+                    self._require_no_standby()
                     self._resume()
                 has_full = self._full is not None and self._full.done()
                 self._next_point()
@@ -137,6 +141,13 @@ class Follower:
                 self._report_lasting_failure()
                 next_s = min(next_s, time.monotonic() + _RETRY_S)
             time.sleep(max(0.0, next_s - time.monotonic()))
+
+    def _require_no_standby(self) -> None:
+        """Raise NotServing in a standby, so that the wait for its promotion does not list all logs again and again."""
+        if role_in(self._client.shard_map()).is_standby:
+            self._client.ask(roles.role()).result()  # brings the map up to date
+            if role_in(self._client.shard_map()).is_standby:
+                raise NotServing(IS_STANDBY)
 
     def _resume(self) -> None:
         others = Inventory(self._location).ignored_by(cluster_name(self._client.shard_map().cluster))

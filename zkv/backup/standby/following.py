@@ -57,7 +57,9 @@ def has_own_writes(client: zkv.Client, source: Source, role: ClusterRole) -> boo
         return False
     found, own = Inventory(source.location), cluster_name(client.shard_map().cluster)
     if role.kind is RoleKind.SERVING:
-        return bool(role.source) or own in found.last
+        has_claim = any(one.cluster == own for one in found.claims)  # a new standby can have saved there by accident
+        first = next((one for one in found.last if one in (own, cluster_name(source.cluster))), "")
+        return bool(role.source) or first == own or (has_claim and own in found.last)
     last = switch_of(own, switches_in(source.location.store.children("")[0]), found.claims)
     claim = successor_of(own, found.claims)
     return not (last and claim and (claim.after_ms, claim.cluster) == (last.time_ms, cluster_name(source.cluster)))

@@ -46,6 +46,7 @@ PROGRAMS = {
     "growth.million_documents": "mongod",
 }
 WITH_OWN_TESTS = {"application", "application.oltp", "costs", "scaling", "search_quality", "survey"}
+WITH_OWN_TESTS |= {"standby.promotions", "standby.timing"}
 
 
 def test_each_benchmark_has_a_small_size() -> None:

@@ -6,6 +6,7 @@ writes its rows with the TTLs that they had left. So an unchanged row ages exact
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from itertools import batched
 from typing import Any, Final
 
 from zkv import limits
@@ -32,6 +33,7 @@ from zkv.core.shardmap.slots import key_at, key_in_slot, slot_of
 from zkv.documents.store.operations.restores import SavedRow, is_restored_last, rows_to_restore
 from zkv.errors import Unavailable, ZkvError
 
+_SPLITS_AT_A_TIME: Final = 16
 _MAP_TRIES: Final = 100
 _MAP_PAUSE_S: Final = 0.1
 
@@ -41,10 +43,21 @@ def planned_clocks(present: Point, later: Copy) -> Steps[Clocks]:
 
     A shard has one clock, so this splits it where the source's clocks have differed. A standby merges no shards.
     """
-    clocks, known = {}, dict(present.tables)
+    aged, known = {}, dict(present.tables)
     for place, table in enumerate(later.tables):
         if later.point.tables[place][0] in known and (times := elapsed(present, later.point, place)) != [(b"", 0)]:
-            clocks[table.name] = yield from _readings(table, times)
+            aged[table] = times
+    splits: list[Request[None]] = []
+    for table, times in aged.items():
+        starts = {info.start for info in (yield from _shards(table.name))}
+        splits += [_split(table, start) for start, _ in times if start not in starts]
+    for some in batched(splits, _SPLITS_AT_A_TIME, strict=False):
+        yield from _all(some)
+    clocks: Clocks = {}
+    for table, times in aged.items():
+        readings = yield from _raise_clocks(table.name, lambda start: 0)
+        assert all(start in readings for start, _ in times)
+        clocks[table.name] = [(start, clock_ms + value_at(times, start)) for start, clock_ms in readings.items()]
     return clocks
 
 
@@ -58,18 +71,12 @@ def write_point(begun: Applying, header: Header, contents: Iterable[Content]) ->
     yield from _write_rows(header, contents)
 
 
-def _readings(table: ArchivedTable, times: Sequence[tuple[bytes, int]]) -> Steps[list[tuple[bytes, int]]]:
-    starts = {info.start for info in (yield from _shards(table.name))}
-    for start in [start for start, _ in times if start not in starts]:
-        if table.partitioner == Partitioner.HASH:
-            yield admin.split_table(table.name, key_in_slot(slot_of(start)))
-        elif table.delimiter and group_start(start, table.delimiter) != start:
-            yield admin.cut_group(table.name, start)
-        else:
-            yield admin.split_table(table.name, start)
-    clocks = yield from _raise_clocks(table.name, lambda start: 0)
-    assert all(start in clocks for start, _ in times)
-    return [(start, clock_ms + value_at(times, start)) for start, clock_ms in clocks.items()]
+def _split(table: ArchivedTable, start: bytes) -> Request[None]:
+    if table.partitioner == Partitioner.HASH:
+        return admin.split_table(table.name, key_in_slot(slot_of(start)))
+    if table.delimiter and group_start(start, table.delimiter) != start:
+        return admin.cut_group(table.name, start)
+    return admin.split_table(table.name, start)
 
 
 def _raise_clocks(table: str, clock_at: Callable[[bytes], int]) -> Steps[dict[bytes, int]]:

@@ -71,6 +71,18 @@ def test_an_undone_first_load_leaves_the_users(pair: Pair, monkeypatch: pytest.M
     assert [user.name for user in pair.new.access_rules().policy.users] == ["own"]
 
 
+def test_no_undo_serves_the_rows_of_a_first_load(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    pair.old.put("key", "of the source")
+    pair.full()
+    monkeypatch.setattr(Restore, "_complete", lambda *_: 1 / 0)  # right after the switch of the tables
+    with pytest.raises(ZeroDivisionError):
+        pair.follower()
+    assert "has replaced" in pair.run(pair.second, "undo", code=1)
+    assert role_of(pair.new).kind.name == "STANDBY"
+    pair.run(pair.second, "undo", "--force")
+    assert pair.new.get("key") == b"of the source"
+
+
 def test_a_switch_before_the_finish_of_an_upgrade_leaves_no_mark(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     pair.full()
     monkeypatch.setattr("zkv.backup.standby.standby.finished_in", lambda shard_map: 0)

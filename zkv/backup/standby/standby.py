@@ -61,10 +61,10 @@ def role_of(client: zkv.Client) -> ClusterRole:
     return client.ask(roles.role()).result()
 
 
-def change_role(client: zkv.Client, kind: RoleKind, epoch: int) -> None:
+def change_role(client: zkv.Client, kind: RoleKind, epoch: int, source: int = 0) -> ClusterRole:
     """Change the role, if it still has this epoch, and wait until all shards have it. Raises ZkvError."""
     client.ask(roles.act_as_follower(0)).result()
-    client.ask(roles.change_role(kind, epoch, _nonce())).result()
+    return client.ask(roles.change_role(kind, epoch, _nonce(), source)).result()
 
 
 def drop_tables(client: zkv.Client, is_dropped: Callable[[str], object]) -> None:

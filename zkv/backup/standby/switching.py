@@ -9,10 +9,11 @@ from zkv.backup.owners.claims import Switch, successor_of
 from zkv.backup.owners.marks import claims_in, cluster_name, file_of, switches_in, write_mark
 from zkv.backup.points.follower import Follower, Settings
 from zkv.backup.points.timeline import PointName, shown_time
-from zkv.backup.standby.journal import TABLE
+from zkv.backup.standby.journal import TABLE, is_followed
 from zkv.backup.standby.source import Source
 from zkv.backup.standby.standby import Site, change_role, drop_tables, role_of
 from zkv.core.protocol.roles import RoleKind
+from zkv.core.shardmap.messages import MapSnapshot
 from zkv.core.staged_names import staged
 from zkv.errors import InvalidRequest, NotPossible, ZkvError
 
@@ -59,6 +60,11 @@ def undo(site: Site, location: Location | None, note: Callable[[str], None], *, 
     role = role_of(site.client)
     if role.kind is RoleKind.STANDBY and role.progress.point_ms:
         raise NotPossible("the standby has replaced its old rows", advice="`zkv standby promote` lets it serve")
+    if role.kind is RoleKind.STANDBY and not force:
+        role = change_role(site.client, RoleKind.STANDBY, role.epoch, role.source)  # so no load ends after the test
+        if _has_loaded_table(site.client.shard_map()):
+            advice = f"let `zkv standby follow` complete its load, and promote it; {_ANYWAY}"
+            raise NotPossible("the standby has replaced its old rows", advice=advice)
     if location is None and role.kind is RoleKind.SWITCHED and not force:
         raise InvalidRequest("only the location shows whether the standby is promoted", advice=f"name it; {_ANYWAY}")
     if location is not None:
@@ -67,6 +73,12 @@ def undo(site: Site, location: Location | None, note: Callable[[str], None], *, 
         note("zkv: the location still shows the switch: repeat this command with it, once it can be reached")
     change_role(site.client, RoleKind.SERVING, role.epoch)
     drop_tables(site.client, lambda name: name == TABLE or (role.kind is RoleKind.STANDBY and staged(name)))
+
+
+def _has_loaded_table(shard_map: MapSnapshot) -> bool:
+    """A follower creates its journal before any other table, and the ids of tables rise."""
+    ids = {info.name: info.table for info in shard_map.tables}
+    return TABLE in ids and any(table > ids[TABLE] for name, table in ids.items() if is_followed(name))
 
 
 def _withdraw(location: Location, cluster: str, *, force: bool) -> None:

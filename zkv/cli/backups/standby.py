@@ -172,7 +172,7 @@ def switch(
 @app.command()
 def undo(
     path: Annotated[str | None, typer.Argument(metavar="[LOCATION]", help=_LOCATION)] = None,
-    force: Annotated[bool, typer.Option("--force", help="Serve even if the standby may be promoted.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Serve despite a promotion or a complete load.")] = False,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = b.TIMEOUT_S,
 ) -> None:

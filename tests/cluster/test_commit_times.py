@@ -43,7 +43,7 @@ def test_writes_and_transactions_keep_their_order_and_times_over_a_failover(zkv_
                 transaction.put(keys[-2], "", table=TABLE)
                 transaction.put(keys[-1], "", table=TABLE)
                 if number % 2:
-                    transaction.put("its shard commits", "")
+                    transaction.put(f"its shard commits {number}", "")  # the last key can still be locked
             if number == 2:
                 zkv_cluster.kill(zkv_cluster.leader_of("z", TABLE))
         changes = merged(client, feed, len(keys))

@@ -331,10 +331,11 @@ def write(archive, is_interrupted, report):
 def run(arguments):
     job = MagicMock(write=write, begun=contextlib.nullcontext, unfinished="repeat it")
     with contextlib.suppress(restore.typer.Exit):
-        restore._write(job, job, "", 1, restore.InterruptFlag())
+        job.row_writer = lambda driver, is_interrupted: is_interrupted
+        restore._write(job, job, job, "", 1, restore.InterruptFlag())
 
 restore.CallbackClient, restore.progress = MagicMock(), MagicMock()
-restore.RowWriter, cli.run = lambda driver, is_interrupted: is_interrupted, run
+cli.run = run
 main()
 """
 

@@ -311,7 +311,7 @@ def test_an_eviction_waits_for_the_release() -> None:
 
 
 def test_each_kind_of_entry_is_known_to_the_guard() -> None:
-    revoking = {EntryKind.SPLIT, EntryKind.FREEZE, EntryKind.MEMBERSHIP, EntryKind.COMMAND}
+    revoking = {EntryKind.SPLIT, EntryKind.FREEZE, EntryKind.MEMBERSHIP, EntryKind.COMMAND, EntryKind.ROLE}
     assert set(EntryKind) - KEEPING_GRANTS - NAMING_KEYS == revoking, "decide whether the new kind changes rows"
 
 

@@ -35,7 +35,7 @@ LARGE_FILES: dict[str, int] = {
 }
 DEEP_FUNCTIONS = {
     "zkv/core/placement/table_placement.py:_chain_of_handovers": 5,
-    "zkv/lab/checkers/linearizability.py:_enabled": 4,
+    "zkv/testing/checkers/linearizability.py:_enabled": 4,
 }
 
 # Top level of a process, of a simulation or of a script: every error ends it and is reported as its result.

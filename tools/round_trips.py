@@ -10,13 +10,13 @@ from collections.abc import Awaitable, Callable
 from tools.harness.results import quantile
 from zkv import AsyncTransaction
 from zkv.client.aio import AsyncClient
-from zkv.lab.links import HostLink
 from zkv.lab.loads.driver import Driver, ErrorReply
 from zkv.lab.sim.environment.world import SECOND, World
 from zkv.lab.sim.faults.swarm import FAULT_KINDS, draw
 from zkv.lab.sim.gateways.processes import GatewayProcesses
 from zkv.lab.sim.report import Report
 from zkv.lab.sim.testbed import Testbed
+from zkv.testing.links.host_links import HostLink
 
 _ROUND_TRIP_MS = 150
 _CALLS = 7

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 from zkv.lab.chaos import isolation
 from zkv.lab.chaos.namespaces import Namespaces
-from zkv.lab.chaos.network import CLIENTS
+from zkv.testing.links.network import CLIENTS
 
 NAMES = ("coordinator", "node1", "node2")
 CUT = [("node1", "coordinator"), ("node2", "coordinator"), ("coordinator", "node2"), (CLIENTS, "node1")]

@@ -6,8 +6,8 @@ import pytest
 
 from zkv.lab.chaos.application_checks import ROWS_WITH_TTL, Record, Statement, Transfer, check_applications, outcomes
 from zkv.lab.chaos.application_load import records_of, write_records
-from zkv.lab.checkers.expiry import ExpiringRow, Hold, RowRead
-from zkv.lab.checkers.verdict import Status
+from zkv.testing.checkers.expiry import ExpiringRow, Hold, RowRead
+from zkv.testing.checkers.verdict import Status
 
 MS = 1_000_000
 TRANSFERS = [

@@ -13,9 +13,9 @@ import pytest
 
 from zkv.lab.chaos.history_stats import FINAL
 from zkv.lab.chaos.verdict import RunData, judge_run
-from zkv.lab.checkers.history import Call, Verb, from_lines
 from zkv.lab.loads.kinds import REAL_LOADS
 from zkv.testing import Cluster
+from zkv.testing.checkers.history import Call, Verb, from_lines
 from zkv.testing.ports import ClaimedPorts
 
 pytestmark = pytest.mark.cluster

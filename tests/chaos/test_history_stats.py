@@ -2,7 +2,7 @@
 
 from zkv.lab.chaos.event_log import FaultInterval
 from zkv.lab.chaos.history_stats import FINAL, duplicated, longest_pauses, lost, outcomes, pauses, without_final_read
-from zkv.lab.checkers.history import Args, Call, Outcome, Verb
+from zkv.testing.checkers.history import Args, Call, Outcome, Verb
 
 MS = 1_000_000
 

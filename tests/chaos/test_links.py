@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.chaos.datagrams import CUT, LINKS, NAMES
-from zkv.lab.chaos.network import CLIENTS
-from zkv.lab.chaos.proxy import SOCKETS
-from zkv.lab.chaos.proxy_network import Proxies
+from zkv.testing.links.network import CLIENTS
+from zkv.testing.links.proxy import SOCKETS
+from zkv.testing.links.proxy_network import Proxies
 
 pytestmark = pytest.mark.timing
 

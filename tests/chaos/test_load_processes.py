@@ -10,7 +10,7 @@ from zkv.lab.chaos import load_processes
 from zkv.lab.chaos.event_log import ChaosFailed
 from zkv.lab.chaos.load import LoadSettings
 from zkv.lab.chaos.run import history_of
-from zkv.lab.checkers.history import Args, Call, Verb, to_lines
+from zkv.testing.checkers.history import Args, Call, Verb, to_lines
 
 # Importing asyncio delays the end of the process after it was told to stop.
 SLOW_TO_STOP = "import pathlib, sys; sys.stdin.read(); import asyncio; pathlib.Path(sys.argv[1]).write_text('whole')"

@@ -9,7 +9,7 @@ import pytest
 from zkv.lab.chaos.event_log import FaultInterval
 from zkv.lab.chaos.history_stats import FINAL
 from zkv.lab.chaos.verdict import RunData, RunVerdict, judge_run
-from zkv.lab.checkers.history import Args, Call, Outcome, Verb
+from zkv.testing.checkers.history import Args, Call, Outcome, Verb
 
 History = list[Call]
 

@@ -15,11 +15,11 @@ from tests.checkers.register_histories import (
     random_history,
     without_some_versions,
 )
-from zkv.lab.checkers import version_order
-from zkv.lab.checkers.history import Call, Verb
-from zkv.lab.checkers.linearizability import check, search
-from zkv.lab.checkers.register_model import steps_of
-from zkv.lab.checkers.verdict import Status
+from zkv.testing.checkers import version_order
+from zkv.testing.checkers.history import Call, Verb
+from zkv.testing.checkers.linearizability import check, search
+from zkv.testing.checkers.register_model import steps_of
+from zkv.testing.checkers.verdict import Status
 
 PROFILES: dict[str, dict[str, object]] = {
     "all verbs": {},

@@ -18,9 +18,9 @@ from tests.checkers.planted_tails import PLANTED, after_noise
 from tests.checkers.register_histories import random_history, without_some_versions
 from tests.checkers.set_histories import busy_set, without_element
 from tests.checkers.stale_histories import lagging
-from zkv.lab.checkers import counter, growing_set, linearizability, stale_reads
-from zkv.lab.checkers.history import Args, Call, Outcome, Verb, ended_ns
-from zkv.lab.checkers.verdict import Status, Verdict
+from zkv.testing.checkers import counter, growing_set, linearizability, stale_reads
+from zkv.testing.checkers.history import Args, Call, Outcome, Verb, ended_ns
+from zkv.testing.checkers.verdict import Status, Verdict
 
 CALLS, KEYS, CLIENTS = 2_000, 10, 20
 CLIENTS_WITHOUT_VERSIONS = 5  # with more clients and half of the versions hidden, the search exceeds its limit

@@ -5,7 +5,7 @@ import random
 import msgspec
 
 from tests.checkers.register_histories import random_history, without_some_versions
-from zkv.lab.checkers.history import Args, Call, Outcome, Verb
+from zkv.testing.checkers.history import Args, Call, Outcome, Verb
 
 
 def call(op: Verb, start: int, end: int | None, outcome: Outcome | None, *, client: str = "x", **args: object) -> Call:

@@ -2,7 +2,7 @@
 
 import random
 
-from zkv.lab.checkers.history import Args, Call, Outcome, Verb
+from zkv.testing.checkers.history import Args, Call, Outcome, Verb
 
 MS = 1_000_000
 

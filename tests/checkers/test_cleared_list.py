@@ -2,7 +2,7 @@
 
 import pytest
 
-from zkv.lab.checkers.cleared_list import Span, violations
+from zkv.testing.checkers.cleared_list import Span, violations
 
 
 def at(began, *elements, effect="done"):

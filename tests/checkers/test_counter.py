@@ -6,10 +6,10 @@ import msgspec
 import pytest
 
 from tests.checkers.register_histories import altered, random_history
-from zkv.lab.checkers import linearizability
-from zkv.lab.checkers.counter import check
-from zkv.lab.checkers.history import Args, Call, Outcome, Verb
-from zkv.lab.checkers.verdict import Status
+from zkv.testing.checkers import linearizability
+from zkv.testing.checkers.counter import check
+from zkv.testing.checkers.history import Args, Call, Outcome, Verb
+from zkv.testing.checkers.verdict import Status
 
 
 def inc(start: int, end: int | None, total: int | None, *, by: int = 1, effect: str = "done") -> Call:

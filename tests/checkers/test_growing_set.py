@@ -3,8 +3,8 @@
 import pytest
 
 from tests.checkers.set_histories import add, members
-from zkv.lab.checkers.growing_set import check
-from zkv.lab.checkers.verdict import Status
+from zkv.testing.checkers.growing_set import check
+from zkv.testing.checkers.verdict import Status
 
 # name: (history, status, part of the evidence)
 TABLE = {

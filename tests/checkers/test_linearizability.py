@@ -12,9 +12,9 @@ from tests.checkers.agreement import PROFILES, compare
 from tests.checkers.planted import Row, detected_and_passed, rows
 from tests.checkers.planted_tails import call, get, noise, put
 from tests.checkers.register_histories import random_history
-from zkv.lab.checkers.history import Args, Call, Outcome, Recorder, Verb, from_lines, to_lines
-from zkv.lab.checkers.linearizability import check
-from zkv.lab.checkers.verdict import Status
+from zkv.testing.checkers.history import Args, Call, Outcome, Recorder, Verb, from_lines, to_lines
+from zkv.testing.checkers.linearizability import check
+from zkv.testing.checkers.verdict import Status
 
 
 @pytest.mark.slow

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zkv.lab.checkers.list_append import ListTransaction, violations
+from zkv.testing.checkers.list_append import ListTransaction, violations
 
 
 def append(name, began, *keys, effect="done", **reads):

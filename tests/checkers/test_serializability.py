@@ -2,7 +2,7 @@
 
 import pytest
 
-from zkv.lab.checkers.serializability import ReadRange, ReadRow, Transaction, violations
+from zkv.testing.checkers.serializability import ReadRange, ReadRow, Transaction, violations
 
 X, Y = ("bank", b"x"), ("bank", b"y")
 OLD = Transaction("old", 0, 1, "done", writes={X: b"x1", Y: b"y1"}, versions={X: 1, Y: 2})

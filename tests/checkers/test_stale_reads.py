@@ -4,9 +4,9 @@ import msgspec
 import pytest
 
 from tests.checkers.stale_histories import delete, get, put
-from zkv.lab.checkers.history import Outcome
-from zkv.lab.checkers.stale_reads import check
-from zkv.lab.checkers.verdict import Status
+from zkv.testing.checkers.history import Outcome
+from zkv.testing.checkers.stale_reads import check
+from zkv.testing.checkers.verdict import Status
 
 A, B = put(0, 1, "a", 3), put(10, 11, "b", 5)
 # name: (history, drift, status, part of the evidence). A read takes 1 ms, and B was acknowledged at 11 ms.

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zkv.lab.checkers.work_queue import Attempt, JobHistory, job_findings
+from zkv.testing.checkers.work_queue import Attempt, JobHistory, job_findings
 
 WRONG = {
     "before its delay": JobHistory("j", 20, "done", [Attempt(1, 10, 0, "done")]),

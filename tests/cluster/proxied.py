@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from zkv.core.client import admin
-from zkv.lab.chaos.proxy import SOCKETS
-from zkv.lab.chaos.proxy_network import Proxies
 from zkv.testing.cluster import Cluster, coordinator_names
+from zkv.testing.links.proxy import SOCKETS
+from zkv.testing.links.proxy_network import Proxies
 
 
 @contextmanager

@@ -12,8 +12,8 @@ import redis
 
 from tests.cluster.proxied import proxied_cluster
 from zkv.cli.main import run
-from zkv.lab.chaos.network import CLIENTS
-from zkv.lab.links import HostLink
+from zkv.testing.links.host_links import HostLink
+from zkv.testing.links.network import CLIENTS
 
 pytestmark = [pytest.mark.cluster, pytest.mark.release]
 FAR = HostLink(600, 5)

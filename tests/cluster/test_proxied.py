@@ -8,9 +8,9 @@ import pytest
 
 import zkv
 from tests.cluster.proxied import proxied_cluster
-from zkv.lab.chaos.network import CLIENTS
-from zkv.lab.links import HostLink
 from zkv.net.keys import ADMIN_FILE, make_key_files
+from zkv.testing.links.host_links import HostLink
+from zkv.testing.links.network import CLIENTS
 
 pytestmark = pytest.mark.cluster
 

@@ -17,11 +17,11 @@ from zkv.core.snapshot.messages import ResumeCredit, SnapshotBlock, SnapshotChun
 from zkv.errors import BadFrame, InvalidRequest
 from zkv.files.formats import Format, read_lines, write_row
 from zkv.ids import NodeId
-from zkv.lab.checkers.history import Call, from_lines, to_lines
 from zkv.storage import recovery, segment_format
 from zkv.storage.disk import Disk
 from zkv.storage.errors import CorruptionError
 from zkv.storage.segment_file import segment_path
+from zkv.testing.checkers.history import Call, from_lines, to_lines
 from zkv.wire import codec
 
 Fresh = Callable[[RandomValues], bytes]

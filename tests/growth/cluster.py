@@ -7,14 +7,14 @@ from typing import Any
 
 from tests.growth.meters import CountingEngine, count_frames, retained_bytes
 from zkv.core.raft.ready import Timing
-from zkv.lab.checkers.history import Recorder
-from zkv.lab.links import HostLink
 from zkv.lab.sim.environment.storage import DiskSpeed
 from zkv.lab.sim.environment.world import World
 from zkv.lab.sim.gateways.processes import GatewayProcesses
 from zkv.lab.sim.processes.client import SimClient
 from zkv.lab.sim.processes.cluster import Cluster
 from zkv.lab.sim.report import Report
+from zkv.testing.checkers.history import Recorder
+from zkv.testing.links.host_links import HostLink
 
 
 class CountedCluster(Cluster):

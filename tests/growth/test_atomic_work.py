@@ -15,7 +15,7 @@ from zkv.gateway.redis.cluster.cluster_rows import ClusterRows
 from zkv.gateway.redis.commands.registry import Context
 from zkv.gateway.redis.engine.attempts import Attempts
 from zkv.gateway.redis.protocol import limits
-from zkv.lab.links import HostLink
+from zkv.testing.links.host_links import HostLink
 
 pytestmark = [pytest.mark.slow, pytest.mark.interpreted]
 

@@ -11,7 +11,6 @@ from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.raft.ready import Timing
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.lab.bench.peers.zkv_builds import is_compiled
-from zkv.lab.links import HostLink
 from zkv.lab.loads.driver import Document
 from zkv.lab.sim.environment.network import CALM
 from zkv.lab.sim.environment.storage import DiskSpeed
@@ -20,6 +19,7 @@ from zkv.lab.sim.faults.swarm import draw
 from zkv.lab.sim.gateways.processes import GatewayProcesses
 from zkv.lab.sim.report import Report
 from zkv.lab.sim.testbed import Testbed
+from zkv.testing.links.host_links import HostLink
 
 
 class CalmCluster:

@@ -9,7 +9,6 @@ from zkv.core.raft.ready import Timing
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import CoordinatorAddresses, MapDelta, MapVersion
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.lab.checkers.history import Recorder
 from zkv.lab.sim.checkers.raft_invariants import RaftInvariants
 from zkv.lab.sim.environment.network import ReceivedFrame
 from zkv.lab.sim.environment.storage import DiskSpeed
@@ -18,6 +17,7 @@ from zkv.lab.sim.processes.client import SimClient
 from zkv.lab.sim.processes.cluster import Cluster
 from zkv.lab.sim.processes.coordinator import SimCoordinator
 from zkv.lab.sim.processes.process import Process
+from zkv.testing.checkers.history import Recorder
 from zkv.wire import codec
 
 SUBSCRIBER = "ear"

@@ -14,7 +14,6 @@ from zkv.core.raft.messages import AppendRequest, EntryKind
 from zkv.core.raft.ready import Timing
 from zkv.core.shard.descriptor import ShardDescriptor
 from zkv.core.shardmap.shard_map import live_voters
-from zkv.lab.checkers.history import Recorder
 from zkv.lab.sim.environment.network import ReceivedFrame, both_ways
 from zkv.lab.sim.environment.storage import DiskSpeed
 from zkv.lab.sim.environment.world import MS, SECOND, World
@@ -23,6 +22,7 @@ from zkv.lab.sim.processes.cluster import Cluster
 from zkv.lab.sim.processes.coordinator import SimCoordinator
 from zkv.lab.sim.processes.node import SimNode
 from zkv.lab.sim.processes.process import ROUTER
+from zkv.testing.checkers.history import Recorder
 from zkv.wire import codec
 
 Server = SimNode | SimCoordinator

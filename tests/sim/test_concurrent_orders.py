@@ -12,7 +12,7 @@ from tests.growth.cluster import CountedCluster, pass_time
 from zkv.client.transactions.aio import transact
 from zkv.core.client.request import CommitRequest, Request
 from zkv.core.formats import apps
-from zkv.lab.links import HostLink
+from zkv.testing.links.host_links import HostLink
 
 pytestmark = pytest.mark.slow
 CALLERS = 12

@@ -6,8 +6,6 @@ import pytest
 
 from tests.sim.traces import traces_in_another_process
 from zkv.errors import Effect
-from zkv.lab.checkers.history import ENDLESS_NS
-from zkv.lab.checkers.model_order import Change, Operation, contradiction, emptying
 from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.gateways import document_model as model
 from zkv.lab.sim.crossed.gateways.document_model import User
@@ -17,6 +15,8 @@ from zkv.lab.sim.crossed.gateways.stream_times import STREAM_TIMES
 from zkv.lab.sim.crossed.gateways.tree_model import Command, execute
 from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.run import simulate
+from zkv.testing.checkers.history import ENDLESS_NS
+from zkv.testing.checkers.model_order import Change, Operation, contradiction, emptying
 
 ADA = User("ada", "a@", "1")
 

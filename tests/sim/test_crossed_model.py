@@ -3,9 +3,9 @@
 import pytest
 
 from zkv.errors import Effect
-from zkv.lab.checkers.serializability import Key
 from zkv.lab.sim.crossed.native.model import Found, Model, Operation
 from zkv.lab.sim.crossed.scene import Cause, Loss
+from zkv.testing.checkers.serializability import Key
 
 STAGING, FINAL = ("staging", b"k"), ("final", b"k")
 _STEP_NS = 100_000_000

@@ -9,13 +9,13 @@ from tools import round_trips
 from zkv.core.raft.election import ElectionTimer, ReplicaOrigin
 from zkv.core.raft.election_gate import ElectionGate
 from zkv.core.raft.ready import Timing
-from zkv.lab.checkers.sent_once import Traffic, excess_traffic
-from zkv.lab.links import LOOPBACK
 from zkv.lab.sim.distance import draw_link
 from zkv.lab.sim.environment.world import SECOND, World
 from zkv.lab.sim.faults.swarm import FAULT_KINDS
 from zkv.lab.sim.plan import NetworkName, Plan
 from zkv.lab.sim.run import Run, simulate
+from zkv.testing.checkers.sent_once import Traffic, excess_traffic
+from zkv.testing.links.host_links import LOOPBACK
 
 MIB = 1 << 20
 

@@ -8,7 +8,7 @@ from tests.sim.group_cluster import GroupCluster
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.liveness import Traffic
-from zkv.lab.links import HostLink
+from zkv.testing.links.host_links import HostLink
 
 pytestmark = pytest.mark.slow
 MIB = 1024 * 1024

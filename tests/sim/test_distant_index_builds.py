@@ -10,7 +10,7 @@ from zkv.client.runners import run_async
 from zkv.documents.store.layout.stored_documents import document_key
 from zkv.documents.store.spreading.cut_requests import cut_collection
 from zkv.documents.values import encode_key
-from zkv.lab.links import HostLink
+from zkv.testing.links.host_links import HostLink
 
 pytestmark = pytest.mark.slow
 

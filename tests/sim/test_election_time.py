@@ -9,9 +9,9 @@ from zkv.core.multiraft.election_time import ElectionTime
 from zkv.core.protocol.messages import PromoteReplica
 from zkv.core.raft.replica import Replica
 from zkv.errors import InvalidRequest, ZkvError
-from zkv.lab.links import HostLink
 from zkv.lab.sim.environment.network import both_ways
 from zkv.lab.sim.processes.node import SimNode
+from zkv.testing.links.host_links import HostLink
 
 
 class Site(GroupCluster):

@@ -5,7 +5,7 @@ import pytest
 from tests.sim.group_cluster import GroupCluster
 from zkv import limits
 from zkv.core.client import operations as op
-from zkv.lab.links import HostLink
+from zkv.testing.links.host_links import HostLink
 
 MIB = 1024 * 1024
 

@@ -10,8 +10,8 @@ from zkv.client.runners import run_async
 from zkv.core.apps.queues.queue import WorkQueue
 from zkv.core.apps.queues.settings import Policy, Surroundings
 from zkv.core.client.lock_rules import LockState
-from zkv.lab.links import HostLink
 from zkv.lab.sim.processes.operation import SimOperation
+from zkv.testing.links.host_links import HostLink
 
 pytestmark = pytest.mark.slow
 

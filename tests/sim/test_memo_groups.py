@@ -11,7 +11,7 @@ import pytest
 from tests.growth.cluster import CountedCluster, pass_time
 from tests.growth.meters import ROWS
 from zkv.core.formats import apps
-from zkv.lab.links import HostLink
+from zkv.testing.links.host_links import HostLink
 
 pytestmark = pytest.mark.slow
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from zkv.lab.links import HostLink
 from zkv.lab.sim.environment.network import CALM, Network, ReceivedFrame
 from zkv.lab.sim.environment.world import MS, SECOND, World
+from zkv.testing.links.host_links import HostLink
 
 MB = 1_000_000  # takes one second
 

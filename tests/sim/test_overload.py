@@ -9,9 +9,9 @@ import pytest
 from tests.sim.group_cluster import GroupCluster
 from zkv.core.client import operations as op
 from zkv.errors import ZkvError
-from zkv.lab.checkers.history import Recorder
-from zkv.lab.links import HostLink
 from zkv.lab.sim.processes.client import SimClient
+from zkv.testing.checkers.history import Recorder
+from zkv.testing.links.host_links import HostLink
 
 pytestmark = pytest.mark.slow
 KEYS = [b"row%d" % number for number in range(100)]

@@ -5,7 +5,7 @@ import pytest
 from tests.backup.simulated import Backup
 from tests.core.client.large_commits import TABLE
 from zkv.core.client import operations as op
-from zkv.lab.links import HostLink
+from zkv.testing.links.host_links import HostLink
 
 
 @pytest.mark.slow

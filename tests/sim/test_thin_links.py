@@ -10,7 +10,7 @@ from zkv.core.client import admin
 from zkv.core.client import operations as op
 from zkv.core.shard.descriptor import ShardDescriptor, leader_of
 from zkv.errors import ZkvError
-from zkv.lab.links import HostLink
+from zkv.testing.links.host_links import HostLink
 
 pytestmark = pytest.mark.slow
 MIB = 1024 * 1024

@@ -7,8 +7,8 @@ from contextlib import closing, suppress
 import pytest
 
 from tests.growth.cluster import CountedCluster, pass_time
-from zkv.lab.links import HostLink
 from zkv.lab.loads.driver import Unanswered
+from zkv.testing.links.host_links import HostLink
 
 pytestmark = pytest.mark.slow
 NAMES = ("ann", "bob", "cyd")

@@ -28,7 +28,7 @@ from tests.processes import importing_from_cwd
 from tools.growth import upgrade_app
 from tools.harness import Bench, benchmark
 from zkv.core.client import operations as ops
-from zkv.lab.checkers.expiry import ROUNDING_NS
+from zkv.testing.checkers.expiry import ROUNDING_NS
 from zkv.testing.gateway import replica_set_uri
 
 _WAIT_S = 600

@@ -15,8 +15,8 @@ from zkv.core.client.transactions.snapshot_requests import DirectRequest, Snapsh
 from zkv.core.shard.commands import Put
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import Conflict, SnapshotGone
-from zkv.lab.links import HostLink
 from zkv.lab.sim.environment.world import MS, SECOND
+from zkv.testing.links.host_links import HostLink
 
 pytestmark = pytest.mark.slow
 MIB = 1024 * 1024

@@ -8,8 +8,8 @@ from tests.gateway.simulated import two_gateways
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.topology.members import Members
 from zkv.gateway.redis.server.topology.modes import Address
-from zkv.lab.links import HostLink
 from zkv.lab.sim.environment.world import SECOND
+from zkv.testing.links.host_links import HostLink
 
 pytestmark = pytest.mark.slow
 

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 import msgspec
 
 from zkv.errors import Effect
-from zkv.lab.checkers.expiry import ExpiringRow, Hold, lock_findings, row_findings
-from zkv.lab.checkers.verdict import Evidence, Status, Verdict, worst
+from zkv.testing.checkers.expiry import ExpiringRow, Hold, lock_findings, row_findings
+from zkv.testing.checkers.verdict import Evidence, Status, Verdict, worst
 
 ROWS_WITH_TTL = "rows with an end"  # a key in the output of `zkv chaos --json`, so it cannot change
 

@@ -17,8 +17,8 @@ from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.transactions.blocking import Transaction
 from zkv.errors import ConditionFailed, Effect, ZkvError
 from zkv.lab.chaos.application_checks import Record, Statement, Transfer
-from zkv.lab.chaos.history_file import now_ns
-from zkv.lab.checkers.expiry import ExpiringRow, Hold, RowRead
+from zkv.testing.checkers.expiry import ExpiringRow, Hold, RowRead
+from zkv.testing.history_file import now_ns
 
 _BANK_NS = 30 * 10**9
 _ACCOUNTS = (b"a", b"r2", b"r5", b"t")  # prefixes of keys; each is in another shard of the range table

@@ -5,7 +5,7 @@ from typing import Protocol
 
 import msgspec
 
-from zkv.lab.chaos.history_file import now_ns
+from zkv.testing.history_file import now_ns
 
 
 class Listener(Protocol):

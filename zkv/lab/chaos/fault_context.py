@@ -13,10 +13,10 @@ from zkv.errors import ZkvError
 from zkv.lab.chaos.event_log import ChaosFailed, FaultInterval, RunLog
 from zkv.lab.chaos.keys import COUNTERS, REGISTERS, keys_of
 from zkv.lab.chaos.load_processes import LoadProcesses
-from zkv.lab.chaos.network import Network
 from zkv.lab.chaos.small_disk import SmallDisk
 from zkv.local.health import unhealthy_reason
 from zkv.testing.cluster import Cluster
+from zkv.testing.links.network import Network
 
 _POLL_S = 0.1
 _LOG_CHARACTERS = 2_000

@@ -14,9 +14,9 @@ from zkv.lab.chaos.event_log import ChaosFailed
 from zkv.lab.chaos.fault_context import FaultContext
 from zkv.lab.chaos.garbage import Garbage
 from zkv.lab.chaos.keys import HASH, RANGE
-from zkv.lab.chaos.network import CLIENTS, Link, Network
 from zkv.lab.chaos.small_disk import SmallDisk
 from zkv.lab.sim.environment.network import both_ways
+from zkv.testing.links.network import CLIENTS, Link, Network
 
 _LEASE_S = limits.LEASE_MS / 1_000
 

@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import zkv
-from zkv.lab.chaos.history_file import HistoryFile
 from zkv.lab.chaos.history_stats import FINAL
 from zkv.lab.chaos.keys import Keys, keys_of
-from zkv.lab.checkers.history import Args, Outcome, Verb, text
+from zkv.testing.checkers.history import Args, Outcome, Verb, text
+from zkv.testing.history_file import HistoryFile
 
 _TIMEOUT_S = 30.0
 

@@ -14,7 +14,6 @@ from pymongo.asynchronous.client_session import AsyncClientSession
 from pymongo.asynchronous.collection import AsyncCollection
 
 from zkv.client.aio import AsyncClient
-from zkv.lab.chaos.history_file import now_ns
 from zkv.lab.loads.driver import (
     DATABASE,
     Document,
@@ -27,6 +26,7 @@ from zkv.lab.loads.driver import (
 )
 from zkv.lab.loads.load import PATIENT_S
 from zkv.testing.gateway import HOST, Gateway, replica_set_uri
+from zkv.testing.history_file import now_ns
 
 _HASTY_MS: Final = 60  # pymongo then sends a write again, often while the gateway still runs the first attempt
 _SELECTION_MS: Final = 3_000

@@ -4,7 +4,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from zkv.lab.chaos.event_log import FaultInterval
-from zkv.lab.checkers.history import Call, Verb, ended_ns
+from zkv.testing.checkers.history import Call, Verb, ended_ns
 
 FINAL = "final"  # the client name of the final reads
 

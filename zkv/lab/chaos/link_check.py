@@ -6,9 +6,9 @@ from random import Random
 
 import zkv
 from zkv.lab.chaos.event_log import ChaosFailed
-from zkv.lab.chaos.network import CLIENTS
-from zkv.lab.chaos.proxy_network import Proxies
-from zkv.lab.checkers.sent_once import Traffic, bulk_rows, excess_traffic
+from zkv.testing.checkers.sent_once import Traffic, bulk_rows, excess_traffic
+from zkv.testing.links.network import CLIENTS
+from zkv.testing.links.proxy_network import Proxies
 
 _TABLE = "bulk"
 

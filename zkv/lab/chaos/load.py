@@ -22,12 +22,12 @@ from zkv.core.client.operations import Receipt
 from zkv.core.client.request import ANY_REPLICA, KeyRequest
 from zkv.errors import ZkvError
 from zkv.lab.chaos.application_load import ApplicationLoad, write_records
-from zkv.lab.chaos.history_file import HistoryFile, now_ns
 from zkv.lab.chaos.keys import Keys, generation_at, keys_of
-from zkv.lab.checkers.history import Args, Outcome, Verb, text
 from zkv.lab.sim.processes.client import RecordedCall
 from zkv.lab.sim.workload import history_key, recorded_call, write
 from zkv.net.keys import PROCESS_KEYS
+from zkv.testing.checkers.history import Args, Outcome, Verb, text
+from zkv.testing.history_file import HistoryFile, now_ns
 
 _CONNECT_S = 60.0
 _TIMEOUT_S = 5.0  # for requests without a timeout of their own

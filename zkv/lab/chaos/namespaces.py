@@ -9,9 +9,9 @@ import subprocess
 from collections.abc import Iterable, Sequence
 
 from zkv.lab.chaos.isolation import run, succeeds
-from zkv.lab.chaos.network import CLIENTS, Link
 from zkv.server.exposure import TRUST_VARIABLE
 from zkv.testing.cluster import Place, is_coordinator
+from zkv.testing.links.network import CLIENTS, Link
 
 _UNUSED_MAC = "02:7a:6b:ff:ff:ff"
 _BRIDGE, _NAMESPACE_DEVICE = "zkv", "eth0"

@@ -27,22 +27,22 @@ from zkv.lab.chaos.fault_context import FaultContext, Target
 from zkv.lab.chaos.faults import FAULTS, Needs
 from zkv.lab.chaos.final_reads import read_all
 from zkv.lab.chaos.gateway_load import GatewayLoadSettings, read_results
-from zkv.lab.chaos.history_file import now_ns
 from zkv.lab.chaos.keys import FAULT_SPLIT_POINTS, GENERATION_S, HASH, RANGE, SHARDS, SPLITS, parse_name
 from zkv.lab.chaos.link_check import check_links
 from zkv.lab.chaos.load import LoadSettings, cache_hits_of
 from zkv.lab.chaos.load_processes import LoadProcesses, Settings
 from zkv.lab.chaos.namespaces import Namespaces
-from zkv.lab.chaos.network import Network
-from zkv.lab.chaos.proxy import SOCKETS
-from zkv.lab.chaos.proxy_network import Proxies
 from zkv.lab.chaos.shortcut_turns import ShortcutTurnCount
 from zkv.lab.chaos.small_disk import SmallDisk
 from zkv.lab.chaos.tenant_load import TenantLoadSettings
 from zkv.lab.chaos.verdict import RunData, RunVerdict
-from zkv.lab.checkers.history import Call, Verb, from_lines
-from zkv.lab.links import NETWORKS
+from zkv.testing.checkers.history import Call, Verb, from_lines
 from zkv.testing.cluster import Cluster, coordinator_names
+from zkv.testing.history_file import now_ns
+from zkv.testing.links.host_links import NETWORKS
+from zkv.testing.links.network import Network
+from zkv.testing.links.proxy import SOCKETS
+from zkv.testing.links.proxy_network import Proxies
 
 _PROCESSES, _TASKS = 3, 8
 _LONE_SERIES = 30  # a lone caller's requests in a series; only those within 20 ms of the last take a shortcut

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from zkv.lab.chaos import history_stats
 from zkv.lab.chaos.event_log import FaultInterval
-from zkv.lab.checkers.history import Call
+from zkv.testing.checkers.history import Call
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -10,10 +10,10 @@ import msgspec
 from zkv.lab.chaos import application_checks, history_stats
 from zkv.lab.chaos.event_log import FaultInterval
 from zkv.lab.chaos.gateway_load import GatewayResult
-from zkv.lab.checkers import linearizability
-from zkv.lab.checkers.check_all import check_all
-from zkv.lab.checkers.history import Call
-from zkv.lab.checkers.verdict import Status
+from zkv.testing.checkers import linearizability
+from zkv.testing.checkers.check_all import check_all
+from zkv.testing.checkers.history import Call
+from zkv.testing.checkers.verdict import Status
 
 Answer = Literal["yes", "no", "unknown"]
 

@@ -9,8 +9,8 @@ from random import Random
 from typing import Final, Protocol
 
 from zkv.errors import Effect, ZkvError
-from zkv.lab.checkers.history import ENDLESS_NS
 from zkv.lab.loads.driver import Driver, Refused, Unanswered
+from zkv.testing.checkers.history import ENDLESS_NS
 
 Step = Callable[[], Awaitable[None]]
 PATIENT_S: Final = 20.0  # the timeout of a client that waits for each reply

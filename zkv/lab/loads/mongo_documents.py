@@ -6,12 +6,12 @@ from functools import partial
 from random import Random
 from typing import Final
 
-from zkv.lab.checkers import list_append
-from zkv.lab.checkers.cleared_list import Span
-from zkv.lab.checkers.list_append import Elements, ListTransaction
 from zkv.lab.loads.driver import Document, Driver, MongoSession, Refused, Unanswered
 from zkv.lab.loads.load import Scale, Step, expect, persist, unpadded
 from zkv.lab.loads.mongo_load import MongoLoad, all_of, count, create_indexes, update
+from zkv.testing.checkers import list_append
+from zkv.testing.checkers.cleared_list import Span
+from zkv.testing.checkers.list_append import Elements, ListTransaction
 
 _CLIENTS: Final = 3
 _LISTS: Final = 3  # a generation has so many lists

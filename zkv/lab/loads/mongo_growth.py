@@ -9,10 +9,10 @@ from typing import Final
 
 from bson import Int64
 
-from zkv.lab.checkers.cleared_list import Span
 from zkv.lab.loads.driver import DATABASE, Document, Driver, Refused
 from zkv.lab.loads.load import Scale, Step, expect, persist
 from zkv.lab.loads.mongo_load import MongoLoad, create_indexes, update
+from zkv.testing.checkers.cleared_list import Span
 
 _DUPLICATE: Final = 11000
 _WAIT_MS: Final = 200

@@ -7,10 +7,10 @@ from functools import partial
 from random import Random
 from typing import Final
 
-from zkv.lab.checkers.cleared_list import Span
 from zkv.lab.loads.driver import Driver, RedisConnection, Unanswered
 from zkv.lab.loads.load import PATIENT_S, Scale, Step
 from zkv.lab.loads.redis_load import RedisLoad, success_of
+from zkv.testing.checkers.cleared_list import Span
 
 _DATABASE: Final = 5
 _PREFIX: Final = f"__keyspace@{_DATABASE}__:"

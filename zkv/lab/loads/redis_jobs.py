@@ -7,10 +7,10 @@ from random import Random
 from typing import Final
 
 from zkv.gateway.redis.commands.redelivery_copies import held_key
-from zkv.lab.checkers.cleared_list import Span
 from zkv.lab.loads.driver import Driver, Unanswered, Words
 from zkv.lab.loads.load import Scale, Step, persist, unpadded
 from zkv.lab.loads.redis_load import RedisLoad, success_of
+from zkv.testing.checkers.cleared_list import Span
 
 JOB_LIST: Final = "work*"  # the pattern that the gateways need
 _LISTS: Final = ("work:{urgent}", "work")

@@ -6,14 +6,14 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from zkv.lab.checkers import list_append
-from zkv.lab.checkers.check_all import check_all
-from zkv.lab.checkers.history import Args, Outcome, Recorder, Verb
-from zkv.lab.checkers.list_append import Elements, ListTransaction
-from zkv.lab.checkers.verdict import Status
 from zkv.lab.loads.driver import Driver, Unanswered, Words
 from zkv.lab.loads.load import Scale, Step, WrongReply, expect, persist, unpadded
 from zkv.lab.loads.redis_load import RedisLoad, success_of
+from zkv.testing.checkers import list_append
+from zkv.testing.checkers.check_all import check_all
+from zkv.testing.checkers.history import Args, Outcome, Recorder, Verb
+from zkv.testing.checkers.list_append import Elements, ListTransaction
+from zkv.testing.checkers.verdict import Status
 
 _CLIENTS: Final = 3
 _LONG_BYTES: Final = 150  # several pieces, where the simulator makes them tiny

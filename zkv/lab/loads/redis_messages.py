@@ -9,11 +9,11 @@ from random import Random
 from typing import Any, Final
 
 from zkv.gateway.redis.model.tables import DATABASES
-from zkv.lab.checkers import cleared_list
-from zkv.lab.checkers.cleared_list import Span
 from zkv.lab.loads.driver import Driver, ErrorReply, RedisConnection, Unanswered, Words
 from zkv.lab.loads.load import PATIENT_S, Scale, Step, WrongReply, persist, unpadded
 from zkv.lab.loads.redis_load import RedisLoad, success_of
+from zkv.testing.checkers import cleared_list
+from zkv.testing.checkers.cleared_list import Span
 
 _FLUSH_NS_MAX: Final = 60 * 10**9  # a flush without a reply has taken effect by then, or never does
 _CREATION_S: Final = 0.05  # about the time to create a table

@@ -5,12 +5,12 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from zkv.lab.checkers import serializability
-from zkv.lab.checkers.history import ENDLESS_NS
-from zkv.lab.checkers.serializability import ReadRow, Transaction
 from zkv.lab.loads.driver import Driver, Unanswered, Words
 from zkv.lab.loads.load import Scale, Step, persist
 from zkv.lab.loads.redis_load import RedisLoad, success_of
+from zkv.testing.checkers import serializability
+from zkv.testing.checkers.history import ENDLESS_NS
+from zkv.testing.checkers.serializability import ReadRow, Transaction
 
 
 class Pipelines(RedisLoad):

@@ -9,9 +9,9 @@ from typing import Final
 
 from zkv.core.client.changefeeds.changefeed import Change, ChangeBatch, Changefeed
 from zkv.errors import HistoryGone, ZkvError
-from zkv.lab.checkers.history import Call, Outcome, Verb, text
 from zkv.lab.sim.environment.world import MS, SECOND, InvariantViolation, World
 from zkv.lab.sim.processes.client import SimClient
+from zkv.testing.checkers.history import Call, Outcome, Verb, text
 
 _KEEP_S: Final = 30 * 86_400
 _DEADLINES_MS: Final = (50, 300, 1_500)

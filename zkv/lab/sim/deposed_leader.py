@@ -12,13 +12,13 @@ from typing import Final
 from zkv.core.client import operations as op
 from zkv.core.raft.replica import Role
 from zkv.core.shardmap.partitioner import partition_key
-from zkv.lab.checkers.history import Args, Verb
 from zkv.lab.sim.environment.network import both_ways
 from zkv.lab.sim.environment.world import MS, SECOND
 from zkv.lab.sim.processes.client import RecordedCall, SimClient
 from zkv.lab.sim.processes.node import SimNode
 from zkv.lab.sim.testbed import Testbed
 from zkv.lab.sim.workload import REGISTERS, TABLES, recorded_call
+from zkv.testing.checkers.history import Args, Verb
 
 _POLL_US: Final = 5 * MS
 _PAUSE_US_MAX: Final = 6 * SECOND  # then the leader continues also without a successor

@@ -4,11 +4,11 @@ from itertools import permutations
 from typing import Final
 
 from zkv.core.client import operations
-from zkv.lab.checkers.sent_once import Traffic, bulk_rows, excess_traffic
-from zkv.lab.links import LOOPBACK, NETWORKS, HostLink
 from zkv.lab.sim.environment.world import MS, World
 from zkv.lab.sim.plan import Plan
 from zkv.lab.sim.testbed import Testbed
+from zkv.testing.checkers.sent_once import Traffic, bulk_rows, excess_traffic
+from zkv.testing.links.host_links import LOOPBACK, NETWORKS, HostLink
 
 _FIRST_SEED: Final = 1_000  # tests rely on the events of lower seeds
 _SHARE: Final = 0.25

@@ -16,10 +16,10 @@ from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.atomic_batch import CheckVersion, IncrementWithTtl, PutWithTtl
 from zkv.core.shard.commands import Put
 from zkv.errors import ConditionFailed, Effect, ZkvError
-from zkv.lab.checkers.expiry import ExpiringRow, Hold, RowRead, lock_findings, row_findings
 from zkv.lab.sim.environment.world import MS, InvariantViolation, World
 from zkv.lab.sim.processes.client import SimClient
 from zkv.lab.sim.schedule import Schedule
+from zkv.testing.checkers.expiry import ExpiringRow, Hold, RowRead, lock_findings, row_findings
 
 _TABLES: Final = ("scattered", "ordered")
 _LOCK: Final = b"lock"

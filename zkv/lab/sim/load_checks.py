@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 
-from zkv.lab.checkers.history import Call
 from zkv.lab.sim.changefeeds import check_changefeeds
 from zkv.lab.sim.environment.world import World
 from zkv.lab.sim.expiry import check_expiry
@@ -14,6 +13,7 @@ from zkv.lab.sim.queues import check_queues
 from zkv.lab.sim.quotas import check_quotas
 from zkv.lab.sim.transfers import check_transfers
 from zkv.lab.sim.workload import ClientWorkload
+from zkv.testing.checkers.history import Call
 
 
 def check_loads(

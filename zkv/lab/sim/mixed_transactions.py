@@ -15,10 +15,10 @@ from zkv.core.client.transactions.reads import ReadValue
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.commands import Put, PutIf
 from zkv.errors import ZkvError
-from zkv.lab.checkers.serializability import Key, ReadRange, ReadRow, Transaction, violations
 from zkv.lab.sim.environment.world import MS, World
 from zkv.lab.sim.processes.client import SimClient
 from zkv.lab.sim.schedule import Schedule
+from zkv.testing.checkers.serializability import Key, ReadRange, ReadRow, Transaction, violations
 
 REGISTERS: tuple[Key, ...] = (
     ("ordered", b"b1"),

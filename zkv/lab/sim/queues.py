@@ -19,12 +19,12 @@ from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.commands import Increment, Put
 from zkv.errors import Conflict, InvalidRequest, LeaseLost, NotPossible, Overloaded, Timeout, Unavailable, ZkvError
-from zkv.lab.checkers.work_queue import Attempt, JobHistory, job_findings
 from zkv.lab.sim.environment.world import MS, InvariantViolation, World
 from zkv.lab.sim.faults.swarm import Swarm
 from zkv.lab.sim.processes.client import SimClient
 from zkv.lab.sim.processes.operation import SimOperation
 from zkv.lab.sim.schedule import Schedule
+from zkv.testing.checkers.work_queue import Attempt, JobHistory, job_findings
 
 _TABLE: Final = "jobs"  # the first use creates it
 _QUEUES: Final = ("mail", "print")

@@ -11,8 +11,6 @@ from zkv.core.client.request import AdminRequest
 from zkv.core.coordinator.placement_driver import DEFAULT_TABLE
 from zkv.core.coordinator.schedulers.replicas import STABLE_MS
 from zkv.errors import NoSuchTable, ZkvError
-from zkv.lab.checkers.check_all import check_all
-from zkv.lab.checkers.verdict import Status
 from zkv.lab.sim.backups import BackupLoad, check_backups
 from zkv.lab.sim.checkers.convergence import unconverged
 from zkv.lab.sim.checkers.gathered_leaders import GatheringChecker
@@ -47,6 +45,8 @@ from zkv.lab.sim.report import Report
 from zkv.lab.sim.shortcut_callers import ShortcutCallers, with_short_delays
 from zkv.lab.sim.testbed import Testbed
 from zkv.lab.sim.workload import TABLES, TABLES_MAX, ClientWorkload, elements_of, final_reads, set_of
+from zkv.testing.checkers.check_all import check_all
+from zkv.testing.checkers.verdict import Status
 
 SETTLE_US = 30 * SECOND  # recovery time after the last fault (stated in docs/internals/simulator.md)
 CHANGES_COMPLETE_US = 180 * SECOND  # the recovery time of runs in which nodes are added and removed

@@ -3,8 +3,6 @@
 from zkv.core.protocol.connection_string import Credentials
 from zkv.core.raft.replica import Role
 from zkv.core.shard.descriptor import ShardState
-from zkv.lab.checkers.history import Recorder
-from zkv.lab.links import LOOPBACK, HostLink
 from zkv.lab.sim.checkers.convergence import leaked_bytes, map_differences, replica_errors
 from zkv.lab.sim.checkers.raft_invariants import RaftInvariants
 from zkv.lab.sim.environment.world import MS, World
@@ -17,6 +15,8 @@ from zkv.lab.sim.processes.coordinator import SimCoordinator
 from zkv.lab.sim.processes.node import SimNode
 from zkv.lab.sim.processes.process import Process
 from zkv.lab.sim.report import Report
+from zkv.testing.checkers.history import Recorder
+from zkv.testing.links.host_links import LOOPBACK, HostLink
 
 _ORDER_MS = 5_000
 

@@ -16,7 +16,6 @@ from zkv.core.client import operations as op
 from zkv.core.client.request import ANY_REPLICA, READ, KeyRequest
 from zkv.core.client.scan import Scan
 from zkv.core.shard.commands import ALL
-from zkv.lab.checkers.history import Args, Recorder, Verb, text
 from zkv.lab.sim.changefeeds import Consumer
 from zkv.lab.sim.environment.world import MS, SECOND, World
 from zkv.lab.sim.expiry import ExpiryLoad
@@ -29,6 +28,7 @@ from zkv.lab.sim.quotas import CacheLoad
 from zkv.lab.sim.schedule import Schedule
 from zkv.lab.sim.shortcut_callers import ShortcutCallers
 from zkv.lab.sim.transfers import Transfers
+from zkv.testing.checkers.history import Args, Recorder, Verb, text
 
 TABLES = ("scattered", "ordered")
 TABLES_MAX = 4  # including tables that are created during faults

@@ -6,8 +6,6 @@ from contextlib import contextmanager
 from functools import partial
 
 from zkv.errors import Effect, NoSuchTenant, ZkvError
-from zkv.lab.checkers.history import ENDLESS_NS
-from zkv.lab.checkers.model_order import Operation, contradiction
 from zkv.lab.loads.tenants.model import (
     BLOCK,
     EXISTS,
@@ -23,6 +21,8 @@ from zkv.lab.loads.tenants.model import (
     Wrote,
     replay,
 )
+from zkv.testing.checkers.history import ENDLESS_NS
+from zkv.testing.checkers.model_order import Operation, contradiction
 
 
 class Call:

@@ -7,7 +7,7 @@ entries of its tenant, also those of the `with` blocks that have used it. So no 
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from zkv.lab.checkers.model_order import State
+from zkv.testing.checkers.model_order import State
 
 SHARED: Final = ""
 EXISTS: Final = "exists"

@@ -16,7 +16,7 @@ After every turn:
 
 At the end, all replicas and maps are equal, and all cluster changes are complete (`convergence`).
 
-Not checked here: the results that clients see (`zkv.lab.checkers`), and payloads that differ but have the same CRC-32.
+Not checked here: the results that clients see (`zkv.testing.checkers`), and different payloads with the same CRC-32.
 """
 
 from collections.abc import Callable

@@ -24,7 +24,6 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.layout import keys
 from zkv.documents.store.layout.collection import Namespace
 from zkv.errors import ZkvError
-from zkv.lab.checkers.model_order import Operation, State, contradiction
 from zkv.lab.loads import kinds
 from zkv.lab.loads.driver import Driver
 from zkv.lab.loads.load import Load, Scale, Step, persist
@@ -33,6 +32,7 @@ from zkv.lab.sim.crossed.coverage import Place
 from zkv.lab.sim.crossed.gateways.orders import explained
 from zkv.lab.sim.crossed.scene import Event, Moment, Scene, Table
 from zkv.lab.sim.gateways.processes import GatewayProcesses
+from zkv.testing.checkers.model_order import Operation, State, contradiction
 
 DOCUMENT_TRANSACTIONS: Final = "document transactions"
 _DATABASE: Final = "moments"

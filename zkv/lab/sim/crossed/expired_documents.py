@@ -23,13 +23,13 @@ from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.layout import keys
 from zkv.documents.store.layout.collection import Namespace
 from zkv.errors import ZkvError
-from zkv.lab.checkers.model_order import Operation, State, contradiction
 from zkv.lab.loads.driver import Driver
 from zkv.lab.loads.load import Scale, Step, persist
 from zkv.lab.sim.crossed.coverage import Place
 from zkv.lab.sim.crossed.document_transactions import BorderedLoad, DocumentTransactionLoad
 from zkv.lab.sim.crossed.gateways.orders import explained
 from zkv.lab.sim.crossed.scene import Moment, Scene
+from zkv.testing.checkers.model_order import Operation, State, contradiction
 
 EXPIRED_DOCUMENTS: Final = "expired documents"
 _LOGINS: Final = Namespace("expiry", "logins")

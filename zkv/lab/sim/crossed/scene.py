@@ -12,13 +12,13 @@ from zkv.core.client.steps import Pause, Steps
 from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import TableExists, ZkvError
-from zkv.lab.checkers.history import ENDLESS_NS
 from zkv.lab.sim.crossed.coverage import Coverage, Place, Shard
 from zkv.lab.sim.environment.world import SECOND, InvariantViolation
 from zkv.lab.sim.processes.operation import SimOperation
 from zkv.lab.sim.report import Report
 from zkv.lab.sim.shortcut_callers import ShortcutCallers
 from zkv.lab.sim.testbed import Testbed
+from zkv.testing.checkers.history import ENDLESS_NS
 
 WAIT_US: Final = 60 * SECOND  # for anything that must end once no fault prevents it
 _ADMIN_MS: Final = 3_000

@@ -16,8 +16,8 @@ from random import Random
 from typing import Literal, NamedTuple
 from zlib import crc32
 
-from zkv.lab.links import HostLink, HostLinks
 from zkv.lab.sim.environment.world import World
+from zkv.testing.links.host_links import HostLink, HostLinks
 
 
 class ReceivedFrame(NamedTuple):

@@ -20,13 +20,13 @@ from zkv.core.protocol.connection_string import Credentials
 from zkv.core.shard.commands import ALL, MAJORITY
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import ConditionFailed, Unavailable, ZkvError
-from zkv.lab.checkers.history import Args, Outcome, Recorder, Token, Verb, text
 from zkv.lab.sim.environment.network import Network, ReceivedFrame
 from zkv.lab.sim.environment.world import MS, Clock, InvariantViolation, World
 from zkv.lab.sim.processes.heartbeats import known_version
 from zkv.lab.sim.processes.lanes import SimLanes
 from zkv.lab.sim.processes.process import BROADCAST, REPLIES, ROUTER, Process
 from zkv.net import machine
+from zkv.testing.checkers.history import Args, Outcome, Recorder, Token, Verb, outcome_of, text
 from zkv.wire import codec
 
 
@@ -418,18 +418,3 @@ def batch_outcome(verb: Verb, result: object) -> Outcome:
 def target_of(address: str) -> str:
     """Return the name of the process with this address."""
     return address.partition(":")[0]
-
-
-def outcome_of(verb: Verb, receipt: Receipt[object]) -> Outcome:
-    """Convert a receipt to an outcome for the history: the version, and the value or found flag if it has one."""
-    match verb:
-        case Verb.GET:
-            value = receipt.result
-            assert value is None or isinstance(value, bytes)
-            return Outcome(receipt.version, None if value is None else value.decode("latin-1"), value is not None)
-        case Verb.DELETE:
-            return Outcome(receipt.version, found=bool(receipt.result))
-        case Verb.INCREMENT:
-            return Outcome(receipt.version, str(receipt.result))
-        case _:
-            return Outcome(receipt.version)

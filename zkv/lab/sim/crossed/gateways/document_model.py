@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from zkv.lab.checkers.model_order import Change, State, emptying
 from zkv.lab.loads.driver import Document
+from zkv.testing.checkers.model_order import Change, State, emptying
 
 _IS_UNIQUE: Final = ""  # in a state, in place of an `_id`. Without it, the unique index may or may not exist.
 

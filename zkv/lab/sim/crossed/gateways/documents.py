@@ -20,7 +20,6 @@ from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.layout import keys
 from zkv.documents.store.operations.restores import SavedRow
 from zkv.errors import Effect, ZkvError
-from zkv.lab.checkers.model_order import Change, Operation, emptying, removal
 from zkv.lab.loads.backups import restore
 from zkv.lab.loads.driver import DATABASE, Document, Driver, MongoSession, Refused, Unanswered
 from zkv.lab.loads.load import Scale, Step, persist
@@ -35,6 +34,7 @@ from zkv.lab.sim.crossed.gateways.mirror import Mirror
 from zkv.lab.sim.crossed.gateways.orders import ROWS, ROWS_TABLE, Orders
 from zkv.lab.sim.crossed.gateways.use import Family, Use
 from zkv.lab.sim.crossed.scene import Loss, Scene, Table
+from zkv.testing.checkers.model_order import Change, Operation, emptying, removal
 
 _SHARDED, _PLAIN, _SPARE = _COLLECTIONS = ("users", "archive", "spare")
 _RENAMES: Final = ((_SHARDED, _SPARE), (_SHARDED, _PLAIN), (_PLAIN, _SHARDED), (_PLAIN, _SPARE))

@@ -15,7 +15,6 @@ from bson import Int64
 
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.documents.store.layout import keys, limits
-from zkv.lab.checkers.history import ENDLESS_NS
 from zkv.lab.loads.driver import DATABASE, Document, MongoSession, Refused, Unanswered
 from zkv.lab.loads.load import WrongReply, expect, persist
 from zkv.lab.loads.mongo_load import MongoLoad, update
@@ -24,6 +23,7 @@ from zkv.lab.sim.crossed.gateways.bulk_writes import bulk_indexes, write_in_bulk
 from zkv.lab.sim.crossed.gateways.claims import claim_together
 from zkv.lab.sim.crossed.gateways.orders import ROWS, cache_in_some_runs, explained
 from zkv.lab.sim.crossed.scene import Scene
+from zkv.testing.checkers.history import ENDLESS_NS
 
 _IMAGES: Final = {"fullDocument": "whenAvailable", "fullDocumentBeforeChange": "whenAvailable"}
 _PADDING: Final = "p" * 40  # it makes the difference of a pipeline smaller than the document

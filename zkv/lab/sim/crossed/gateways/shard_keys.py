@@ -21,7 +21,6 @@ from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue
 from zkv.documents.store.layout import keys
 from zkv.documents.store.operations.restores import SavedRow
-from zkv.lab.checkers.model_order import Change, Operation, State
 from zkv.lab.loads.backups import restore
 from zkv.lab.loads.driver import DATABASE, Document, Driver, MongoSession, Unanswered
 from zkv.lab.loads.load import Scale, Step, expect, persist
@@ -33,6 +32,7 @@ from zkv.lab.sim.crossed import matrix
 from zkv.lab.sim.crossed.coverage import Place
 from zkv.lab.sim.crossed.gateways.use import Family, Use
 from zkv.lab.sim.crossed.scene import Scene, Table
+from zkv.testing.checkers.model_order import Change, Operation, State
 
 SHARD_KEYS: Final = "shard keys"
 NAME: Final = "placed"

@@ -9,9 +9,9 @@ from typing import Any, Final, NamedTuple
 from bson import Timestamp
 
 from zkv.documents.store.changes.cluster_time import earliest_meant, is_reading_time, stamp_of, timestamp_of
-from zkv.lab.checkers.history import ENDLESS_NS
 from zkv.lab.loads.driver import Document
 from zkv.lab.loads.load import WrongReply, expect
+from zkv.testing.checkers.history import ENDLESS_NS
 
 Contents = dict[int, str]  # of a collection: the value of each `_id`; no two writes store the same value
 INVALIDATE: Final = "invalidate"

@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 from zkv.gateway.redis.model.tables import table_name
-from zkv.lab.checkers.model_order import State
 from zkv.lab.loads.driver import ErrorReply
+from zkv.testing.checkers.model_order import State
 
 READS: Final = ("HGETALL", "LRANGE", "ZRANGE")
 WRONG_TYPE: Final = ErrorReply("WRONGTYPE Operation against a key holding the wrong kind of value")

@@ -15,7 +15,6 @@ from zkv.documents.store.operations.restores import SavedRow
 from zkv.errors import ZkvError
 from zkv.gateway.redis.model.rows import SLOT_BYTES, metadata_key
 from zkv.gateway.redis.model.tables import table_name
-from zkv.lab.checkers.model_order import Change, Operation, State, emptying, removal
 from zkv.lab.loads.backups import restore
 from zkv.lab.loads.driver import ErrorReply, Unanswered, Words
 from zkv.lab.loads.load import Step, WrongReply, persist
@@ -26,6 +25,7 @@ from zkv.lab.sim.crossed.coverage import Place, Shard
 from zkv.lab.sim.crossed.gateways.tree_model import READS, Command, Value, comparable, execute
 from zkv.lab.sim.crossed.gateways.use import Family, Use
 from zkv.lab.sim.crossed.scene import Cause, Loss, Table
+from zkv.testing.checkers.model_order import Change, Operation, State, emptying, removal
 
 _DATABASES: Final = (0, 1)
 _TABLES: Final = tuple(map(table_name, _DATABASES))

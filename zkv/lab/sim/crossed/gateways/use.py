@@ -8,13 +8,13 @@ from functools import partial
 from random import Random
 from typing import Final
 
-from zkv.lab.checkers.model_order import Change, Operation, State, contradiction
 from zkv.lab.loads.driver import Driver
 from zkv.lab.loads.load import Load, Scale, Step
 from zkv.lab.sim.backups import State as Rows
 from zkv.lab.sim.crossed.coverage import Place, Shard
 from zkv.lab.sim.crossed.scene import Cause, Loss, Moment, Scene, Table
 from zkv.lab.sim.shortcut_callers import POLL_S
+from zkv.testing.checkers.model_order import Change, Operation, State, contradiction
 
 _FAMILIES: Final = 2  # so many families are in use at a time
 _UNKNOWN_MAX: Final = 2  # writes of unknown effect in a family; each further one would double the orders to check

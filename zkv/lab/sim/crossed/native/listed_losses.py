@@ -13,9 +13,9 @@ from zkv.core.shard.space_map import scan
 from zkv.core.shardmap.messages import TableInfo
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.ids import TableId
-from zkv.lab.checkers.serializability import Key, Transaction
 from zkv.lab.sim.crossed.native.model import Change, Model, Operation
 from zkv.lab.sim.crossed.scene import Cause, Loss, Scene
+from zkv.testing.checkers.serializability import Key, Transaction
 
 
 class ListedLosses(Model):

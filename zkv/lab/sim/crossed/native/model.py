@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from zkv.errors import Effect
-from zkv.lab.checkers.history import ENDLESS_NS
-from zkv.lab.checkers.serializability import Key, ReadRow, Transaction, violations
 from zkv.lab.sim.crossed.scene import Cause, Loss
+from zkv.testing.checkers.history import ENDLESS_NS
+from zkv.testing.checkers.serializability import Key, ReadRow, Transaction, violations
 
 _ROUNDING_MS: Final = 5  # the clocks of shards count milliseconds
 _NAME_END: Final = b";"

@@ -12,8 +12,6 @@ from zkv.core.client.steps import Pause, Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.shard.commands import Put
 from zkv.errors import LeaseLost, OutOfDiskSpace, QuotaExceeded, ZkvError
-from zkv.lab.checkers.serializability import Key
-from zkv.lab.checkers.work_queue import Attempt, JobHistory, job_findings
 from zkv.lab.sim.backups import State
 from zkv.lab.sim.crossed.native.model import Operation
 from zkv.lab.sim.crossed.native.tables import QUEUE, QUEUE_TABLE, TABLES
@@ -21,6 +19,8 @@ from zkv.lab.sim.crossed.native.worker import Worker
 from zkv.lab.sim.crossed.scene import Moment, Scene
 from zkv.lab.sim.environment.world import InvariantViolation
 from zkv.lab.sim.processes.client import SimClient
+from zkv.testing.checkers.serializability import Key
+from zkv.testing.checkers.work_queue import Attempt, JobHistory, job_findings
 
 QUEUE_ROW: Final = (QUEUE_TABLE, QUEUE.encode() + b"/")  # all rows of the queue begin so, and are in one shard
 _LEASE_MS: Final = 400

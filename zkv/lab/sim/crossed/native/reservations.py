@@ -18,7 +18,6 @@ from zkv.core.link_waits import stretched_ms
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.core.shard.commands import Put
 from zkv.errors import Conflict, Overloaded
-from zkv.lab.checkers.serializability import Key
 from zkv.lab.sim.crossed.native.model import Found, Operation, version_of
 from zkv.lab.sim.crossed.native.tables import TABLES
 from zkv.lab.sim.crossed.native.worker import Worker
@@ -26,6 +25,7 @@ from zkv.lab.sim.crossed.scene import Scene
 from zkv.lab.sim.environment.world import InvariantViolation
 from zkv.lab.sim.processes.node import SimNode
 from zkv.lab.sim.processes.operation import SimOperation
+from zkv.testing.checkers.serializability import Key
 
 _WORK_S: Final = (0, 0.02, 0.1)  # between the reads and the commit
 _PAUSES_S: Final = (0.3, 1.3)  # how long a holder is paused or down

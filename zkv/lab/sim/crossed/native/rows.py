@@ -7,11 +7,11 @@ from zkv.core.client.large_values.uploads import PIECES_AT_ONCE, Upload, put_ope
 from zkv.core.client.steps import Pause, Steps
 from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.large_values.messages import StoredValue
-from zkv.lab.checkers.serializability import Key
 from zkv.lab.sim.crossed.native.model import version_of
 from zkv.lab.sim.crossed.native.tables import TABLES
 from zkv.lab.sim.crossed.native.worker import Worker
 from zkv.lab.sim.crossed.scene import Moment
+from zkv.testing.checkers.serializability import Key
 
 _TTLS_MS: Final = (50, 300, 4_000, 3_600_000)
 _PIECE_BYTES: Final = 40

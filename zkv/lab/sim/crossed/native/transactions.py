@@ -9,12 +9,12 @@ from zkv.core.client.transactions.transaction import commit_request
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import Delete, Put
 from zkv.errors import ConditionFailed, Conflict
-from zkv.lab.checkers.expiry import Hold, lock_findings
-from zkv.lab.checkers.serializability import Key
 from zkv.lab.sim.crossed.native.model import Found, Operation, version_of
 from zkv.lab.sim.crossed.native.tables import TABLES
 from zkv.lab.sim.crossed.native.worker import Worker
 from zkv.lab.sim.crossed.scene import Scene
+from zkv.testing.checkers.expiry import Hold, lock_findings
+from zkv.testing.checkers.serializability import Key
 
 PART_OPERATIONS: Final = 6  # only large transactions have more
 _LOCK: Final = b"h/lock"

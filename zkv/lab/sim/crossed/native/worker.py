@@ -10,7 +10,6 @@ from zkv.core.client.request import Request
 from zkv.core.client.retry_policy import is_temporary
 from zkv.core.client.steps import Pause, Steps, result_of
 from zkv.errors import ConditionFailed, Conflict, NoSuchTable, QuotaExceeded, ZkvError
-from zkv.lab.checkers.serializability import Key
 from zkv.lab.sim.crossed.coverage import Place
 from zkv.lab.sim.crossed.native.model import Found, Model, Operation
 from zkv.lab.sim.crossed.native.tables import PREFIXES, SHARED_KEYS, TABLES
@@ -18,6 +17,7 @@ from zkv.lab.sim.crossed.scene import Moment, Scene
 from zkv.lab.sim.processes.client import SimClient
 from zkv.lab.sim.processes.operation import SimOperation
 from zkv.lab.sim.shortcut_callers import POLL_S
+from zkv.testing.checkers.serializability import Key
 
 _DEADLINES_MS: Final = (30, 300, 300, 1_000, 1_000, 1_000)
 _PAUSE_S: Final = 0.12  # between two rounds, on average

@@ -21,7 +21,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from zkv.errors import Effect
-from zkv.lab.checkers.history import ENDLESS_NS
+from zkv.testing.checkers.history import ENDLESS_NS
 
 Key = tuple[str, bytes]  # table, key
 

@@ -9,7 +9,7 @@ from itertools import groupby
 import msgspec
 
 from zkv.errors import Effect
-from zkv.lab.checkers.verdict import Evidence, Status
+from zkv.testing.checkers.verdict import Evidence, Status
 
 ROUNDING_NS = 5_000_000  # the clocks of shards count milliseconds
 

@@ -16,9 +16,9 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from zkv.lab.checkers import version_order
-from zkv.lab.checkers.history import Call, Verb, by_key
-from zkv.lab.checkers.register_model import (
+from zkv.testing.checkers import version_order
+from zkv.testing.checkers.history import Call, Verb, by_key
+from zkv.testing.checkers.register_model import (
     EMPTY,
     Known,
     State,
@@ -30,7 +30,7 @@ from zkv.lab.checkers.register_model import (
     reveals_state,
     steps_of,
 )
-from zkv.lab.checkers.verdict import Finding, Status, Verdict, verdict
+from zkv.testing.checkers.verdict import Finding, Status, Verdict, verdict
 
 CHECKER = "linearizable"
 STEPS_MAX = 300_000  # limit for one key; each step uses about 300 bytes for the cache, 90 MB in all

@@ -10,9 +10,9 @@ Not verified here: that concurrent reads agree on one order of the adds.
 
 from collections.abc import Iterable
 
-from zkv.lab.checkers.history import Call, Verb, by_key, ended_ns
-from zkv.lab.checkers.sweep import Timeline
-from zkv.lab.checkers.verdict import Evidence, Status, Verdict, verdict
+from zkv.testing.checkers.history import Call, Verb, by_key, ended_ns
+from zkv.testing.checkers.sweep import Timeline
+from zkv.testing.checkers.verdict import Evidence, Status, Verdict, verdict
 
 CHECKER = "a set that only grows"
 _LISTED_MAX = 5

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Protocol
 
-from zkv.lab.checkers.history import Call
+from zkv.testing.checkers.history import Call
 
 
 class Status(Enum):

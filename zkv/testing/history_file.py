@@ -7,8 +7,7 @@ from typing import NamedTuple, Self
 
 from zkv.core.client.operations import Receipt
 from zkv.errors import ConditionFailed, Effect, ZkvError
-from zkv.lab.checkers.history import Args, Call, Outcome, Verb, text, to_lines
-from zkv.lab.sim.processes.client import outcome_of
+from zkv.testing.checkers.history import Args, Call, Outcome, Verb, outcome_of, text, to_lines
 
 
 def now_ns() -> int:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from zkv.errors import Effect
-from zkv.lab.checkers.history import ENDLESS_NS
+from zkv.testing.checkers.history import ENDLESS_NS
 
 State = dict[tuple[str, str], Any]  # by table or collection, and key; the values are hashable
 Change = Callable[[State], bool]  # changes the state, and returns whether the state allows the operation's result

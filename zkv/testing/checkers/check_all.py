@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
-from zkv.lab.checkers import counter, growing_set, linearizability, stale_reads
-from zkv.lab.checkers.history import Call
-from zkv.lab.checkers.verdict import Verdict
+from zkv.testing.checkers import counter, growing_set, linearizability, stale_reads
+from zkv.testing.checkers.history import Call
+from zkv.testing.checkers.verdict import Verdict
 
 
 def check_all(

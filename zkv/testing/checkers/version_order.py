@@ -11,10 +11,10 @@ Versions can also prove quickly that no order exists, if two calls contradict ea
 from collections import deque
 from itertools import accumulate
 
-from zkv.lab.checkers.history import Verb
-from zkv.lab.checkers.register_model import EMPTY, Known, State, Step, Unknown, applied
-from zkv.lab.checkers.sweep import Running
-from zkv.lab.checkers.verdict import Evidence, Status
+from zkv.testing.checkers.history import Verb
+from zkv.testing.checkers.register_model import EMPTY, Known, State, Step, Unknown, applied
+from zkv.testing.checkers.sweep import Running
+from zkv.testing.checkers.verdict import Evidence, Status
 
 
 def version_order_is_linearizable(known: list[Known], unknown: list[Unknown]) -> bool:

@@ -12,9 +12,9 @@ explain it.
 import math
 from collections.abc import Iterable
 
-from zkv.lab.checkers.history import Call, Outcome, Verb, by_key, ended_ns
-from zkv.lab.checkers.sweep import Running
-from zkv.lab.checkers.verdict import Evidence, Status, Verdict, verdict
+from zkv.testing.checkers.history import Call, Outcome, Verb, by_key, ended_ns
+from zkv.testing.checkers.sweep import Running
+from zkv.testing.checkers.verdict import Evidence, Status, Verdict, verdict
 
 CHECKER = "reads of any replica"
 _MS = 1_000_000

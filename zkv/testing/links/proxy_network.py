@@ -8,10 +8,10 @@ from pathlib import Path
 
 import msgspec
 
-from zkv.lab.chaos.network import Link
-from zkv.lab.chaos.proxy import SLOWNESS, LinkState, ProxyPort
-from zkv.lab.links import HostLink, HostLinks
 from zkv.testing.cluster import Place, is_coordinator
+from zkv.testing.links.host_links import HostLink, HostLinks
+from zkv.testing.links.network import Link
+from zkv.testing.links.proxy import SLOWNESS, LinkState, ProxyPort
 from zkv.testing.ports import ClaimedPorts
 
 _HOST = "127.0.0.1"
@@ -37,7 +37,7 @@ class Proxies:
         self._cut: set[Link] = set()
         self._slow: set[str] = set()
         self._links = HostLinks()
-        command = [sys.executable, "-m", "zkv.lab.chaos.proxy", msgspec.json.encode(ports).decode()]
+        command = [sys.executable, "-m", "zkv.testing.links.proxy", msgspec.json.encode(ports).decode()]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
         self._wait_for_acknowledgement()
         requests, broadcasts = ports[: len(names)], ports[len(names) :]

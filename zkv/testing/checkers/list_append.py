@@ -9,9 +9,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from zkv.errors import Effect
-from zkv.lab.checkers import serializability
-from zkv.lab.checkers.history import ENDLESS_NS
-from zkv.lab.checkers.serializability import ReadRow, Transaction
+from zkv.testing.checkers import serializability
+from zkv.testing.checkers.history import ENDLESS_NS
+from zkv.testing.checkers.serializability import ReadRow, Transaction
 
 Elements = tuple[str, ...]
 

@@ -14,6 +14,7 @@ from typing import Literal
 
 import msgspec
 
+from zkv.core.client.operations import Receipt
 from zkv.errors import Effect
 
 ENDLESS_NS = 1 << 62
@@ -96,6 +97,21 @@ Token = int
 def text(data: bytes) -> str:
     """Convert bytes to the Latin-1 text that a history stores."""
     return data.decode("latin-1")
+
+
+def outcome_of(verb: Verb, receipt: Receipt[object]) -> Outcome:
+    """Convert a receipt to an outcome for the history: the version, and the value or found flag if it has one."""
+    match verb:
+        case Verb.GET:
+            value = receipt.result
+            assert value is None or isinstance(value, bytes)
+            return Outcome(receipt.version, None if value is None else value.decode("latin-1"), value is not None)
+        case Verb.DELETE:
+            return Outcome(receipt.version, found=bool(receipt.result))
+        case Verb.INCREMENT:
+            return Outcome(receipt.version, str(receipt.result))
+        case _:
+            return Outcome(receipt.version)
 
 
 class Recorder:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from zkv.lab.checkers.history import Call, Verb
+from zkv.testing.checkers.history import Call, Verb
 
 _INTEGER = re.compile("0|-?[1-9][0-9]*")
 _INT64_MIN, _INT64_MAX = -(2**63), 2**63 - 1

@@ -1,4 +1,4 @@
-"""The process behind `Proxies`, `python -m zkv.lab.chaos.proxy JSON`: forwards or delays bytes, by link.
+"""The process behind `Proxies`, `python -m zkv.testing.links.proxy JSON`: forwards or delays bytes, by link.
 
 Each process of the cluster has a proxy port, which the other processes use as its address. The source of a connection
 is found in the system's socket table: the process that owns the other end, and its data directory on its command line.
@@ -22,8 +22,8 @@ from pathlib import Path
 
 import msgspec
 
-from zkv.lab.chaos.network import CLIENTS, Link
-from zkv.lab.links import LOOPBACK, HostLink, HostLinks
+from zkv.testing.links.host_links import LOOPBACK, HostLink, HostLinks
+from zkv.testing.links.network import CLIENTS, Link
 
 _BUFFER_BYTES = 64 * 1024
 _SEGMENT_BYTES = 1_460  # with the large segments of loopback, the system gives each sender megabytes of buffer

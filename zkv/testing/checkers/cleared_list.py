@@ -7,7 +7,7 @@ from itertools import pairwise
 from operator import attrgetter
 
 from zkv.errors import Effect
-from zkv.lab.checkers.history import ENDLESS_NS
+from zkv.testing.checkers.history import ENDLESS_NS
 
 _BEGAN = attrgetter("began_ns")
 

@@ -10,9 +10,9 @@ This checker finds fewer violations than `linearizability`, but needs no search,
 from collections.abc import Iterable
 from operator import add
 
-from zkv.lab.checkers.history import Call, Verb, by_key, ended_ns
-from zkv.lab.checkers.sweep import Running
-from zkv.lab.checkers.verdict import Evidence, Status, Verdict, verdict
+from zkv.testing.checkers.history import Call, Verb, by_key, ended_ns
+from zkv.testing.checkers.sweep import Running
+from zkv.testing.checkers.verdict import Evidence, Status, Verdict, verdict
 
 CHECKER = "counters"
 

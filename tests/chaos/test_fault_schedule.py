@@ -6,8 +6,8 @@ from random import Random
 import pytest
 
 from zkv.errors import InvalidRequest
+from zkv.lab.chaos.fault_kinds import FAULTS, Needs
 from zkv.lab.chaos.fault_schedule import fault_sequence, select_kinds
-from zkv.lab.chaos.faults import FAULTS, Needs
 
 
 def test_sequence_repeats_no_kind_before_all_occurred() -> None:

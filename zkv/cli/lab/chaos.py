@@ -16,6 +16,7 @@ from zkv.cli.options import FAILED, finite
 from zkv.cli.render import cell_text, note, print_json, show_table
 from zkv.cli.units import duration_option
 from zkv.errors import StartError
+from zkv.lab.chaos.fault_kinds import FAULTS
 
 if TYPE_CHECKING:
     from zkv.lab.chaos.verdict import RunVerdict
@@ -30,6 +31,12 @@ _Network = Annotated[
 ]
 
 
+def _complete_faults(incomplete: str) -> list[str]:
+    """Complete the last kind of a list with commas."""
+    earlier, comma, last = incomplete.rpartition(",")
+    return [earlier + comma + kind for kind in FAULTS if kind.startswith(last) and kind not in earlier.split(",")]
+
+
 def chaos(
     seconds: Annotated[float, duration_option("--for", most=_SECONDS_MAX, help="Duration of the run.")] = 60,
     seed: _Seed = None,
@@ -42,7 +49,12 @@ def chaos(
     ] = 0,
     tenants: Annotated[bool, typer.Option("--tenants", help="Add the load of an app with tenants.")] = False,
     faults: Annotated[
-        str, typer.Option(metavar="KIND[,...]", help="Inject only these kinds of faults (`list` shows all).")
+        str,
+        typer.Option(
+            metavar="KIND[,...]",
+            help="Inject only these kinds of faults (`list` shows all).",
+            autocompletion=_complete_faults,
+        ),
     ] = "",
     address: Annotated[
         str,
@@ -76,12 +88,12 @@ def chaos(
     Example: zkv chaos --for 10m --gateways 2
     Example: zkv chaos --for 10m --network regions
     """
-    from zkv.lab.chaos import isolation  # only for this command
-    from zkv.lab.chaos.run import RunSettings, run
-
     if faults == "list":
         _list_faults()
         return
+    from zkv.lab.chaos import isolation  # only for a run
+    from zkv.lab.chaos.run import RunSettings, run
+
     if seconds == 0:
         raise typer.BadParameter("--for must be above 0")
     _check_options(coordinators, address, keep, yes=yes)
@@ -112,8 +124,6 @@ def chaos(
 
 
 def _list_faults() -> None:
-    from zkv.lab.chaos.faults import FAULTS  # only for this command
-
     show_table(
         ["kind", "effect", "requires"], [(kind, fault.about, fault.needs.value) for kind, fault in FAULTS.items()]
     )

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from random import Random
 
 from zkv.errors import InvalidRequest
-from zkv.lab.chaos.faults import FAULTS, Needs
+from zkv.lab.chaos.fault_kinds import FAULTS, Needs
 
 
 def select_kinds(

@@ -4,14 +4,13 @@ A fault logs what it does, and undoes it before it returns. The run then waits u
 """
 
 from collections.abc import Callable
-from enum import Enum
-from typing import NamedTuple
 
 from zkv import limits
 from zkv.exit_codes import Exit
 from zkv.lab.chaos import drop_faults, log_damage, membership_faults, split_merge_faults
 from zkv.lab.chaos.event_log import ChaosFailed
 from zkv.lab.chaos.fault_context import FaultContext
+from zkv.lab.chaos.fault_kinds import FAULTS
 from zkv.lab.chaos.garbage import Garbage
 from zkv.lab.chaos.keys import HASH, RANGE
 from zkv.lab.chaos.small_disk import SmallDisk
@@ -19,24 +18,6 @@ from zkv.lab.sim.environment.network import both_ways
 from zkv.testing.links.network import CLIENTS, Link, Network
 
 _LEASE_S = limits.LEASE_MS / 1_000
-
-
-class Needs(Enum):
-    """What a fault requires."""
-
-    ADDRESS = "an address"
-    PROCESSES = "a cluster of the run's own"
-    NETWORK = "a network of the run's own"
-    DISK = "a small file system"
-    GATEWAYS = "--gateways"
-
-
-class Fault(NamedTuple):
-    """One kind of fault. `does` injects it, `needs` says what it requires, and `about` describes it."""
-
-    does: Callable[[FaultContext], None]
-    needs: Needs
-    about: str
 
 
 def kill_node(context: FaultContext) -> None:
@@ -233,50 +214,41 @@ def garbage(context: FaultContext) -> None:
     context.log(f"{senders.connections} connections with garbage, {senders.bytes:,} bytes")
 
 
-FAULTS: dict[str, Fault] = {
-    "kill-node": Fault(kill_node, Needs.PROCESSES, "kill -9 of a node"),
-    "kill-leader": Fault(kill_leader, Needs.PROCESSES, "kill -9 of a shard leader"),
-    "kill-coordinator": Fault(kill_coordinator, Needs.PROCESSES, "kill -9 of a coordinator"),
-    "kill-all": Fault(kill_all, Needs.PROCESSES, "kill -9 of all processes"),
-    "pause-node": Fault(pause_node, Needs.PROCESSES, "SIGSTOP of a node"),
-    "pause-leader": Fault(pause_leader, Needs.PROCESSES, "SIGSTOP of a shard leader"),
-    "pause-coordinator": Fault(pause_coordinator, Needs.PROCESSES, "SIGSTOP of a coordinator"),
-    "pause-holder": Fault(pause_holder, Needs.PROCESSES, "SIGSTOP of a client with a read cache"),
-    "restart": Fault(restart, Needs.PROCESSES, "SIGTERM and a restart"),
-    "kill-gateway": Fault(kill_gateway, Needs.GATEWAYS, "kill -9 of a gateway"),
-    "pause-gateway": Fault(pause_gateway, Needs.GATEWAYS, "SIGSTOP of a gateway"),
-    "restart-gateway": Fault(restart_gateway, Needs.GATEWAYS, "SIGTERM of a gateway and a restart"),
-    "torn-log": Fault(torn_log, Needs.PROCESSES, "a torn tail in a node's log"),
-    "flipped-log": Fault(flipped_log, Needs.PROCESSES, "a flipped bit in a node's log"),
-    "lost-disk": Fault(lost_disk, Needs.PROCESSES, "a node restarts with an empty data directory"),
-    "full-disk": Fault(full_disk, Needs.DISK, "a node's disk is full"),
-    "join-and-drain": Fault(
-        membership_faults.add_and_drain_node, Needs.PROCESSES, "a node joins, receives replicas, and leaves"
-    ),
-    "drain-other": Fault(
-        membership_faults.drain_and_restart, Needs.PROCESSES, "a node is drained, restarted and undrained"
-    ),
-    "remove-dead": Fault(
-        membership_faults.remove_dead, Needs.PROCESSES, "a node is lost, removed and rebuilt on others"
-    ),
-    "split-and-merge": Fault(
-        split_merge_faults.split_and_merge, Needs.ADDRESS, "a shard is split, and its halves are merged"
-    ),
-    "kill-amid-split": Fault(split_merge_faults.kill_amid_split, Needs.PROCESSES, "kill -9 while a shard splits"),
-    "kill-amid-merge": Fault(split_merge_faults.kill_amid_merge, Needs.PROCESSES, "kill -9 while two shards merge"),
-    "drop-table": Fault(drop_faults.drop_table, Needs.PROCESSES, "a table is dropped while transactions move its rows"),
-    "drop-after-kill": Fault(drop_faults.drop_after_kill, Needs.PROCESSES, "a drop right after kill -9 of its leader"),
-    "drop-while-down": Fault(
-        drop_faults.drop_while_down, Needs.PROCESSES, "a drop while the target of its transactions is down"
-    ),
-    "cut-node": Fault(cut_node, Needs.NETWORK, "a node is isolated"),
-    "cut-leader": Fault(cut_leader, Needs.NETWORK, "a shard leader is isolated from the cluster, not from clients"),
-    "cut-coordinator": Fault(cut_coordinator, Needs.NETWORK, "a coordinator is isolated"),
-    "cut-one-way": Fault(cut_one_way, Needs.NETWORK, "a node's links work in one direction"),
-    "cut-pair": Fault(cut_pair, Needs.NETWORK, "two processes cannot reach each other"),
-    "slow-link": Fault(slow_link, Needs.NETWORK, "a node's links are slow"),
-    "garbage": Fault(garbage, Needs.ADDRESS, "garbage sent to every port"),
+INJECTORS: dict[str, Callable[[FaultContext], None]] = {
+    "kill-node": kill_node,
+    "kill-leader": kill_leader,
+    "kill-coordinator": kill_coordinator,
+    "kill-all": kill_all,
+    "pause-node": pause_node,
+    "pause-leader": pause_leader,
+    "pause-coordinator": pause_coordinator,
+    "pause-holder": pause_holder,
+    "restart": restart,
+    "kill-gateway": kill_gateway,
+    "pause-gateway": pause_gateway,
+    "restart-gateway": restart_gateway,
+    "torn-log": torn_log,
+    "flipped-log": flipped_log,
+    "lost-disk": lost_disk,
+    "full-disk": full_disk,
+    "join-and-drain": membership_faults.add_and_drain_node,
+    "drain-other": membership_faults.drain_and_restart,
+    "remove-dead": membership_faults.remove_dead,
+    "split-and-merge": split_merge_faults.split_and_merge,
+    "kill-amid-split": split_merge_faults.kill_amid_split,
+    "kill-amid-merge": split_merge_faults.kill_amid_merge,
+    "drop-table": drop_faults.drop_table,
+    "drop-after-kill": drop_faults.drop_after_kill,
+    "drop-while-down": drop_faults.drop_while_down,
+    "cut-node": cut_node,
+    "cut-leader": cut_leader,
+    "cut-coordinator": cut_coordinator,
+    "cut-one-way": cut_one_way,
+    "cut-pair": cut_pair,
+    "slow-link": slow_link,
+    "garbage": garbage,
 }
+assert INJECTORS.keys() == FAULTS.keys()
 
 
 def _shard_leader(context: FaultContext) -> str:

@@ -24,7 +24,8 @@ from zkv.lab.chaos import fault_schedule, timeline_plot, verdict
 from zkv.lab.chaos.application_load import read_banks, records_of
 from zkv.lab.chaos.event_log import ChaosFailed, Listener, RunLog
 from zkv.lab.chaos.fault_context import FaultContext, Target
-from zkv.lab.chaos.faults import FAULTS, Needs
+from zkv.lab.chaos.fault_kinds import Needs
+from zkv.lab.chaos.faults import INJECTORS
 from zkv.lab.chaos.final_reads import read_all
 from zkv.lab.chaos.gateway_load import GatewayLoadSettings, read_results
 from zkv.lab.chaos.keys import FAULT_SPLIT_POINTS, GENERATION_S, HASH, RANGE, SHARDS, SPLITS, parse_name
@@ -290,7 +291,7 @@ class _Run:
             if time.monotonic() > end:
                 break
             self._shortcut_turns.read(client)
-            context.run_fault(kind, FAULTS[kind].does)
+            context.run_fault(kind, INJECTORS[kind])
             context.sleep(*_QUIET_S)
         while time.monotonic() < end:
             context.sleep(0.5, 0.5)

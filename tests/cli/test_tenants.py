@@ -9,8 +9,10 @@ import pytest
 
 import zkv
 from zkv.cli.main import run
+from zkv.client import runners
 from zkv.core.formats import apps, tenants
 from zkv.documents.store.operations import tenant_overview
+from zkv.documents.store.operations.tenant_overview import read_overview, read_ranking
 
 pytestmark = pytest.mark.cluster
 ODD = "<b>a/b.c</b>\x1b[2J\n%41 é"
@@ -60,6 +62,35 @@ def test_tenants_are_listed_in_each_order(app: zkv.App, command: Command) -> Non
     assert "3 more" in command("tenants", "list", "billing", "--limit", "1")
     assert "too low" not in command("tenants", "list", "billing")
     assert command("tenants", "list", "other") == "app other has no tenants\n"
+
+
+@pytest.mark.slow
+def test_list_counts_only_the_blocks_that_it_shows(
+    app: zkv.App, command: Command, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def counted(order: str, start: int, end: int) -> tuple[list[Any], int]:
+        """Return the tenants, and the requests for them."""
+        sent.clear()
+        ranking = runners.run(app.client.ask, read_ranking("billing", order))
+        return runners.run(ask, read_overview(ranking, start, end)).tenants, len(sent)
+
+    def ask(request: Any, **options: Any) -> Any:
+        sent.append(request)
+        return app.client.ask(request, **options)
+
+    sent: list[Any] = []
+    whole = {order: counted(order, 0, 4)[0] for order in ("size", "jobs", "name")}
+    monkeypatch.setattr(tenant_overview, "BLOCK_TENANTS", 1)
+    first = {order: counted(order, 0, 1) for order in whole}
+    assert {order: found for order, (found, _) in first.items()} == {order: some[:1] for order, some in whole.items()}
+    for number in range(20):
+        app.tenants.create(f"t{number}")
+    assert [counted(order, 0, 1)[0] for order in whole] == [found for found, _ in first.values()]
+    assert max(counted(order, 0, 1)[1] for order in whole) <= 5
+    monkeypatch.setattr(tenant_overview, "BLOCK_TENANTS", 5)
+    assert len({one.name for start in range(0, 24, 7) for one in counted("size", start, start + 7)[0]}) == 24
+    assert "is an estimate" in command("tenants", "list", "billing")
+    assert "is an estimate" not in command("tenants", "list", "billing", "--limit", "1")
 
 
 def test_tenant_is_shown_with_its_collections_and_jobs(

@@ -20,7 +20,7 @@ from zkv.core.client.request import READ, SCAN
 from zkv.core.client.users import requests
 from zkv.core.formats import tenants
 from zkv.documents.store.layout import keys
-from zkv.documents.store.operations.tenant_overview import read_overview
+from zkv.documents.store.operations.tenant_overview import read_overview, read_ranking
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -109,7 +109,7 @@ def test_list_reads_no_document(shop: zkv.App) -> None:
         sent.append(request)
         return shop.client.ask(request, **options)
 
-    assert len(run(ask, read_overview("shop")).tenants) == 3
+    assert len(run(ask, read_overview(run(ask, read_ranking("shop", "size")), 0, 50)).tenants) == 3
     read = [key for one in sent if getattr(one, "kind", None) == READ for key in one.items]
     scanned = [one.items[0].start or one.items[0].prefix for one in sent if getattr(one, "kind", None) == SCAN]
     assert [keys.kind_of(key) for key in read + scanned if tenants.id_in(key)] == [keys.COUNT] * 3

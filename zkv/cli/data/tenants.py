@@ -61,22 +61,23 @@ def list_tenants(
 
     Example: zkv tenants list billing --sort load
     """
-    from zkv.documents.store.operations.tenant_overview import read_overview
+    from zkv.documents.store.operations.tenant_overview import read_overview, read_ranking
 
     require_app_name(of_app)
     with o.connected(address, timeout) as client:
-        overview = run(client.ask, read_overview(of_app))
-    shown = overview.in_order(sort)[:limit]
-    omitted = len(overview.tenants) - len(shown)
+        overview = run(client.ask, read_overview(run(client.ask, read_ranking(of_app, sort)), 0, limit))
+    shown, omitted = overview.tenants, overview.total - len(overview.tenants)
     if as_json:
-        listed = [one._asdict() for one in shown]
-        print_json({"tenants": listed, "omitted": omitted, "has_all_estimates": overview.has_all_estimates})
+        marks = {"has_all_estimates": overview.has_all_estimates, "is_order_exact": overview.is_order_exact}
+        print_json({"tenants": [one._asdict() for one in shown], "omitted": omitted, **marks})
         return
     show_rows([*map(_cells, shown)], as_json=False, spare=["created_at", "holds_jobs", "collections"])
     if omitted:
         note(f"{omitted:,} more: see --limit and --sort")
     if not shown:
         note(f"app {of_app} has no tenants")
+    if not (overview.is_order_exact or all(one.estimated_bytes for one in shown)):
+        note("among so many tenants, the order of those without a size is an estimate")
     _note_silent_shards(overview.has_all_estimates)
 
 

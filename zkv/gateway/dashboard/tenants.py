@@ -10,7 +10,7 @@ from zkv.client.tenants.context import name_text
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats.tenant_spellings import combined
 from zkv.documents.store.operations import tenant_overview
-from zkv.documents.store.operations.tenant_overview import ORDERS, Overview, Summary
+from zkv.documents.store.operations.tenant_overview import ORDERS, Ranking, Summary
 from zkv.errors import InvalidRequest
 from zkv.gateway.dashboard.sources import Shown
 from zkv.gateway.dashboard.texts import bytes_of, line_of
@@ -18,16 +18,16 @@ from zkv.gateway.http import arguments as a
 from zkv.gateway.http import limits
 from zkv.gateway.http.shared_result import SharedResult
 
-OVERVIEW_AGE_S: Final = 10.0  # searches and pages within this time share one reading of all tenants
-_APPS_KEPT: Final = 4
+OVERVIEW_AGE_S: Final = 10.0  # searches and pages within this time share one ranking of all tenants
+_RANKINGS_KEPT: Final = 4
 
 
 class Tenants:
-    """The tenants of all apps. It keeps the last overviews of a few apps."""
+    """The tenants of all apps. It keeps the last few rankings."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._ask = client.ask
-        self._overview_of = lru_cache(_APPS_KEPT)(self._new_overview)
+        self._ranking_of = lru_cache(_RANKINGS_KEPT)(self._new_ranking)
 
     async def page(self, app: str, search: str, order: str, cursor: str | None) -> Shown:
         """Return the next tenants whose names contain `search`, and the `total` of such tenants.
@@ -37,11 +37,11 @@ class Tenants:
         if order not in ORDERS:
             raise InvalidRequest(f"sort must be one of {', '.join(ORDERS)}")
         start, text = a.number(cursor, "the cursor") or 0, _comparable(_name_in(search).strip())
-        overview = await self._overview_of(app).get()
-        found = [one for one in overview.in_order(order) if not text or text in _comparable(one.name)]
-        end = start + limits.CONSOLE_PAGE_ITEMS
-        page = {"items": [*map(_listed, found[start:end])], "cursor": str(end) if end < len(found) else None}
-        return {**page, "total": len(found), "has_all_estimates": overview.has_all_estimates}
+        ranking, end = await self._ranking_of(app, order).get(), start + limits.CONSOLE_PAGE_ITEMS
+        matches = (lambda one: text in _comparable(one.name)) if text else None
+        found = (await run_async(self._ask, tenant_overview.read_overview(ranking, start, end, matches)))._asdict()
+        items = [*map(_listed, found.pop("tenants"))]
+        return {"items": items, "cursor": str(end) if end < found["total"] else None, **found}
 
     async def details(self, app: str, name: str) -> Shown:
         """Return the `collections` of a tenant, each with its `source`, and its `jobs`. Raises NoSuchTenant."""
@@ -54,8 +54,8 @@ class Tenants:
         jobs = [one._asdict() | {"queue": _line(one.queue), "task": _line(one.task)} for one in details.jobs]
         return {"tenant": _listed(details.summary), "collections": collections, "jobs": jobs}
 
-    def _new_overview(self, app: str) -> SharedResult[Overview]:
-        return SharedResult(lambda: run_async(self._ask, tenant_overview.read_overview(app)), OVERVIEW_AGE_S)
+    def _new_ranking(self, app: str, order: str) -> SharedResult[Ranking]:
+        return SharedResult(lambda: run_async(self._ask, tenant_overview.read_ranking(app, order)), OVERVIEW_AGE_S)
 
 
 def _listed(one: Summary) -> Shown:

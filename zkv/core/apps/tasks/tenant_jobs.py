@@ -187,11 +187,12 @@ def wake_workers(partition: str) -> Steps[None]:
         yield rows.batch(Put(rows.key(tasks.RELEASED, ""), b""))
 
 
-def waiting_jobs(partition: str, most: int = 1_000) -> Steps[dict[str, int]]:
-    """Count the unfinished jobs and dead letters by the IDs of their tenants, up to `most` for each."""
+def waiting_jobs(partition: str, most: int = 1_000, tenant_ids: Sequence[str] = ("",)) -> Steps[dict[str, int]]:
+    """Count the unfinished jobs and dead letters by the IDs of their tenants, up to `most` for each. "" is any ID."""
     counts = Counter[str]()
-    for rows in (yield from _queues_in(partition)):
-        start, end = _span(rows, queues.BODY, "")
+
+    def count(rows: TaskRows, tenant_id: str) -> Steps[None]:
+        start, end = _span(rows, queues.BODY, tenant_id)
         while start < end:
             page = yield from _page(Span(start, end), most)
             ids = [tasks.tenant_in(key.removeprefix(rows.body_key("")).decode()) for key, _, _ in page.rows]
@@ -199,6 +200,9 @@ def waiting_jobs(partition: str, most: int = 1_000) -> Steps[dict[str, int]]:
             start = page.position or end
             if ids and counts[ids[-1]] >= most:
                 start = max(start, _span(rows, queues.BODY, ids[-1]).end)
+
+    for rows in (yield from _queues_in(partition)):
+        yield from concurrently([count(rows, tenant_id) for tenant_id in tenant_ids])
     return {tenant_id: min(count, most) for tenant_id, count in counts.items()}
 
 

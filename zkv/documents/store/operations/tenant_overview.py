@@ -1,10 +1,13 @@
 """The tenants of an app as operators see them: their sizes, their load, their collections and their jobs.
 
-It reads names and stored counts in batches, and no document. The numbers are not from one moment.
+A list reads one row of each tenant, and ranks them by the estimates of the nodes. It then reads the stored counts only
+for the blocks of that ranking that it shows, and sorts each block by them. The numbers are not from one moment.
 """
 
-from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import batched, chain
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from zkv import limits
@@ -13,6 +16,7 @@ from zkv.core.apps.tasks.inventory import stored_queues
 from zkv.core.apps.tasks.listing import STATES, find_records
 from zkv.core.apps.tasks.tenant_jobs import waiting_jobs
 from zkv.core.apps.tenants import directory
+from zkv.core.apps.tenants.directory import Listed
 from zkv.core.apps.tenants.tenant import KnownTenants, Tenant
 from zkv.core.apps.tenants.use import Use, read_use
 from zkv.core.client.concurrent_steps import concurrently
@@ -27,6 +31,7 @@ from zkv.errors import NoSuchTable
 
 JOBS_COUNTED_MAX: Final = 1_000  # of one tenant
 SIZE_MIN: Final = 1024 * 1024  # a smaller tenant has too few sampled rows for an estimate
+BLOCK_TENANTS: Final = 200
 _PARTITIONS_AT_A_TIME: Final = 8  # so that one round of replies does not occupy an event loop for long
 
 
@@ -46,15 +51,25 @@ class Summary(NamedTuple):
     created_at: float
 
 
+class Ranking(NamedTuple):
+    """All tenants of an app, in one of the ORDERS as far as their `use` and their jobs show it."""
+
+    app: str
+    order: str
+    tenants: list[Listed]
+    use: Use
+
+
 class Overview(NamedTuple):
-    """All tenants of an app, by name. Unless `has_all_estimates`, a shard has not reported its sizes and rates."""
+    """Some of a `total` of tenants. Unless `has_all_estimates`, a shard has not reported its sizes and rates.
+
+    Unless `is_order_exact`, a tenant below SIZE_MIN can have more documents than one that is listed before it.
+    """
 
     tenants: list[Summary]
+    total: int
     has_all_estimates: bool
-
-    def in_order(self, order: str) -> list[Summary]:
-        """Return the tenants in one of the ORDERS."""
-        return sorted(self.tenants, key=ORDERS[order])
+    is_order_exact: bool
 
 
 class JobCount(NamedTuple):
@@ -87,18 +102,41 @@ ORDERS: Final[Mapping[str, Callable[[Summary], Any]]] = {
 }
 
 
-def read_overview(app: str) -> Steps[Overview]:
-    """Read all tenants of an app. It asks for the load first, because its own reads add to that."""
+def read_ranking(app: str, order: str) -> Steps[Ranking]:
+    """Rank all tenants of an app. It asks for the load first, because its own reads add to that."""
     if (yield from read_row(upkeep.app_key(app))) is None:
-        return Overview([], True)
-    partitions = apps.partitions(app)
+        return Ranking(app, order, [], Use(Counter(), Counter(), True))
+    partitions, jobs = apps.partitions(app), Counter[str]()
     use = yield from read_use(app, apps.app_prefix(partitions[0]), after_prefix(apps.app_prefix(partitions[-1])))
-    found: list[Summary] = []
-    for first in range(0, len(partitions), _PARTITIONS_AT_A_TIME):
-        some = partitions[first : first + _PARTITIONS_AT_A_TIME]
-        for summaries in (yield from concurrently([_summaries_in(partition, use) for partition in some])):
-            found += summaries
-    return Overview(sorted(found, key=ORDERS["name"]), use.is_complete)
+    listed = [one for some in (yield from _in_turns(map(directory.listed_in, partitions))) for one in some]
+    if order == "jobs":
+        for counts in (yield from _in_turns(waiting_jobs(one, JOBS_COUNTED_MAX) for one in partitions)):
+            jobs.update(counts)
+    first = use.rates if order == "load" else jobs
+    listed.sort(key=attrgetter("name"))
+    if order != "name":
+        listed.sort(key=lambda one: (-first[one.record.id], -use.sizes[one.record.id]))
+    return Ranking(app, order, listed, use)
+
+
+def read_overview(
+    ranking: Ranking, start: int, end: int, matches: Callable[[Listed], object] | None = None
+) -> Steps[Overview]:
+    """Read the tenants from the place `start` to before `end`, among those that match."""
+    app, order, ranked, use = ranking
+    found, size = [*filter(matches, ranked)], 1 if order == "name" else BLOCK_TENANTS
+    blocks = [found[first : first + size] for first in range(start - start % size, min(end, len(found)), size)]
+    wanted = defaultdict[str, list[Listed]](list)
+    for one in chain(*blocks):
+        wanted[tenants.partition_of(app, one.name)].append(one)
+    is_most = 2 * sum(map(len, blocks)) > len(ranked)
+    reads = (_summaries_in(partition, some, use, reads_all=is_most) for partition, some in wanted.items())
+    by_name = {one.name: one for one in chain(*(yield from _in_turns(reads)))}
+    shown: list[Summary] = []
+    for block in blocks:
+        shown += sorted([by_name[name] for name in sorted([one.name for one in block])], key=ORDERS[order])
+    is_exact = order == "name" or len(found) <= size
+    return Overview(shown[start % size :][: end - start], len(found), use.is_complete, is_exact)
 
 
 def read_details(tenant: Tenant) -> Steps[Details]:
@@ -123,12 +161,21 @@ def namespaces_at(keys: Sequence[bytes]) -> Steps[dict[bytes, Namespace]]:
     return {collection.id: collection.namespace for some in lists for collection in some}
 
 
-def _summaries_in(partition: str, use: Use) -> Steps[list[Summary]]:
-    listed = yield from directory.listed_in(partition)
-    if not listed:
-        return []
-    counts = yield from _document_counts((yield from listed_names(tenants.catalogue_prefix(partition) + b"n")))
-    jobs = yield from waiting_jobs(partition, JOBS_COUNTED_MAX)
+def _in_turns[T](reads: Iterable[Steps[T]]) -> Steps[list[T]]:
+    found: list[T] = []
+    for some in batched(reads, _PARTITIONS_AT_A_TIME, strict=False):
+        found += yield from concurrently(some)
+    return found
+
+
+def _summaries_in(partition: str, listed: Sequence[Listed], use: Use, *, reads_all: bool) -> Steps[list[Summary]]:
+    """With `reads_all`, one scan covers all tenants of the partition. Otherwise each of these has its own."""
+    prefixes, ids = [tenants.catalogue_prefix(partition) + b"n"], [""]
+    if not reads_all:
+        prefixes = [name_key(tenants.database_of(apps.app_in(partition), one.name), "") for one in listed]
+        ids = [one.record.id for one in listed]
+    counts = yield from _document_counts([*chain(*(yield from concurrently([*map(listed_names, prefixes)])))])
+    jobs = yield from waiting_jobs(partition, JOBS_COUNTED_MAX, ids)
     return [_summary(name, row, counts.get(row.id, {}), jobs.get(row.id, 0), use) for name, row, _ in listed]
 
 

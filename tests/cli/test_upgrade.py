@@ -35,8 +35,8 @@ class Scene:
         self._capsys = capsys
         self._ids = count(100)
         monkeypatch.setattr(options, "connected", lambda *_: nullcontext(self))
-        for module in (status, upgrade_command):
-            monkeypatch.setattr(module, "load_whole_state", lambda *_: self.state())
+        monkeypatch.setattr(status, "load_whole_state", lambda *_: self.state())
+        monkeypatch.setattr(upgrade_command, "load_server_state", lambda *_: self.state())
 
     def state(self) -> ClusterState:
         answers = answers_of(self.fake, *self.dead)

@@ -1,7 +1,9 @@
 """The length of queues and the age of their oldest jobs, and what it costs to read them."""
 
 import asyncio
+from itertools import count
 from random import Random
+from typing import Any
 
 import msgspec
 import pytest
@@ -13,9 +15,11 @@ from tests.gateway.http.memory_gateway import MemoryGateway
 from zkv.client.runners import run_async
 from zkv.core.apps.queues.rows import QueueRows, Record
 from zkv.core.client import admin
-from zkv.core.formats import apps
+from zkv.core.client.request import SCAN
+from zkv.core.formats import apps, tenants
 from zkv.errors import Unavailable
 from zkv.gateway.queue_search import AppSearch, read_app_queues, read_queues
+from zkv.monitoring.apps import SECTIONS, all_apps
 from zkv.monitoring.queues import read_status
 
 
@@ -108,15 +112,56 @@ def test_queues_of_apps_cost_the_same_reads_beside_many_documents_and_results(ga
     assert len(reads) == 1
 
 
-def test_search_for_apps_continues_where_it_has_stopped(
-    gateway: MemoryGateway, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("zkv.gateway.queue_search._APP_READS_MAX", 2)
-    for app in ("blog", "shop"):
+def store_tenants(gateway: MemoryGateway, app: str, total: int) -> None:
+    for number in range(total):
+        partition = apps.partitions(app)[number % apps.PARTITIONS]
+        gateway.cluster.store(tenants.rows_prefix(partition) + b"%d" % number, b"", "documents")
+        gateway.cluster.store(tenants.data_prefix(partition, f"{number:016x}") + b"0/d1", b"", "documents")
+
+
+def test_apps_among_partitions_are_found_with_the_same_reads_for_any_tenants(gateway: MemoryGateway) -> None:
+    first, last = (apps.app_prefix(apps.partitions("shop")[at]) for at in (1, -1))
+    between = next(name for name in map("a{}".format, count()) if first < apps.app_prefix(name) < last)
+    reads = set()
+    for app in (between, "blog"):
         store_app(gateway, app, 1)
-    search = AppSearch(gateway.cluster)
-    found = [asyncio.run(search.names())[:2] for _ in range(3)]
-    assert found == [(["shop"], False), (["blog", "shop"], True), (["blog", "shop"], True)]
+    for number in (64, 200):
+        store_tenants(gateway, "shop", number)
+        gateway.cluster.used.clear()
+        assert asyncio.run(run_async(gateway.cluster.ask, all_apps())) == [between, "blog", "shop"]
+        reads.add(len(gateway.cluster.used))
+    assert len(reads) == 1
+    assert reads.pop() < 80
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_earlier_pass_makes_no_list_complete(
+    gateway: MemoryGateway, monkeypatch: pytest.MonkeyPatch, fails: bool
+) -> None:
+    """The shard of `blog` is silent. That of the new app answers."""
+    cluster, ask = gateway.cluster, gateway.cluster.ask
+    (section,) = [one for one in SECTIONS if one.start <= apps.app_prefix("blog") < one.end]
+
+    def ask_others(request: Any, *, timeout_s: float | None = None) -> Any:
+        if getattr(request, "kind", None) != SCAN or request.items[0].end != section.end:
+            return ask(request)
+        silent = asyncio.get_running_loop().create_future()
+        if fails:
+            silent.set_exception(Unavailable("no leader"))
+        return silent
+
+    async def look() -> None:
+        search = AppSearch(cluster)
+        store_app(gateway, "blog", 1)
+        assert await search.names() == (["blog"], True, False)
+        store_app(gateway, "shop", 1)
+        monkeypatch.setattr(cluster, "ask", ask_others)
+        monkeypatch.setattr("zkv.gateway.queue_search._APPS_S", 1 if fails else 0.01)
+        while not (known := await search.names()).is_stuck:
+            assert not known.is_complete
+        assert known == (["blog", "shop"], False, True)
+
+    asyncio.run(look())
 
 
 ODD_RECORDS = [msgspec.msgpack.encode(["id", 0, "9" * digits]) for digits in (400, 5_000)]

@@ -7,6 +7,7 @@ from tests.core.apps.tasks.conftest import shared_site, site
 from tests.core.apps.tasks.task_site import TaskSite
 from zkv.core.apps.queues.endings import Ending, Way
 from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.apps.tasks.of_tenants.whole_queue import parts_of
 from zkv.core.apps.tasks.options import TaskOptions, task_options
 from zkv.core.apps.tasks.pauses import pause, resume
 from zkv.core.client.steps import result_of
@@ -97,6 +98,7 @@ def test_new_dead_letter_is_found_among_old_ones(site: TaskSite, monkeypatch: py
 
 def test_requests_do_not_follow_the_jobs(site: TaskSite, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(task_search, "_PAGE_ROWS", 2)
+    monkeypatch.setattr(task_search, "_SUBQUEUE_ROWS", 2)
     requests = set()
     for count in (3, 30):
         site.enqueue(MAIL, count)
@@ -110,6 +112,7 @@ def test_requests_do_not_follow_the_jobs(site: TaskSite, monkeypatch: pytest.Mon
 @pytest.mark.parametrize("task", [MAIL, EXPORT], ids=["ready", "in a subqueue"])
 def test_cancelled_jobs_hide_no_others(site: TaskSite, monkeypatch: pytest.MonkeyPatch, task: TaskOptions) -> None:
     monkeypatch.setattr(task_search, "_PAGE_ROWS", 2)
+    monkeypatch.setattr(task_search, "_SUBQUEUE_ROWS", 2)
     for job_id in site.enqueue(task, 3):
         assert site.do(site.jobs(task).cancel(job_id))
     assert named(site) == []
@@ -131,3 +134,27 @@ def test_jobs_of_tenants_count_unless_they_are_held_or_dropped(site: TaskSite) -
     assert named(site) == ["jobs_unserved export", "dead_letters mail (per tenant)"]
     tenant_site.drop(site, "a")
     assert named(site) == ["jobs_unserved export"]
+
+
+def test_tenants_with_limited_jobs_share_pages(site: TaskSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(task_search, "_SUBQUEUE_ROWS", 4)
+    mail, export = (task_options(name, per_tenant=True, concurrency=1) for name in ("mail", "export"))
+    names, requests = tenant_site.neighbours(site, 13), []
+    for some in names[:5], names[5:]:
+        for name in some:
+            tenant_site.enqueue(site, name, export)
+        site.finish(search := site.start(task_search.problems_of_queue(rows_of(site), site.wall_ms())))
+        requests.append(search.requests)
+    assert requests[1] - requests[0] == 2
+    tenant_site.enqueue(site, names[0], mail)
+    assert named(site) == [f"jobs_unserved {one} (per tenant)" for one in ("export", "mail")]
+
+
+def test_partition_without_jobs_is_not_searched(site: TaskSite) -> None:
+    mail = task_options("mail", per_tenant=True)
+    tenant_site.create(site, "a")
+    (job_id,) = tenant_site.enqueue(site, "a", mail, delay_s=60)
+    assert len(site.do(parts_of(rows_of(site)))) == 2
+    assert site.do(tenant_site.jobs_of(site, "a", mail).cancel(job_id))
+    assert tenant_site.queue_rows(site, "a"), "the clock stays"
+    assert len(site.do(parts_of(rows_of(site)))) == 1

@@ -20,7 +20,9 @@ from zkv.monitoring.task_search import find_task_problems
 from zkv.net import machine
 
 _TASKS_KEPT_S: Final = 10.0
+_TASKS_KEPT_S_MAX: Final = 60.0
 _TASKS_WAIT_S: Final = 1.0
+_TASKS_SHARE: Final = 0.1  # of the time, for searches that succeed
 
 
 class _TaskSearch:
@@ -28,7 +30,7 @@ class _TaskSearch:
 
     def __init__(self) -> None:
         self._found: list[TaskProblem] = []
-        self._error = ""
+        self._error = "the first search has not ended yet"
         self._next_s = float("-inf")
 
     async def added_to(self, client: AsyncClient, state: ClusterState) -> ClusterState:
@@ -38,12 +40,14 @@ class _TaskSearch:
         return replace(state, tasks=self._found, tasks_error=self._error)
 
     async def _search(self, client: AsyncClient, state: ClusterState) -> None:
+        began_s, kept_s = machine.monotonic_s(), _TASKS_KEPT_S
         try:
             self._found, self._error = await run_async(client.ask, find_task_problems(state), GATEWAYS_S), ""
+            kept_s = min(max(kept_s, (machine.monotonic_s() - began_s) / _TASKS_SHARE), _TASKS_KEPT_S_MAX)
         except ZkvError as error:
             self._error = error.what
         finally:
-            self._next_s = machine.monotonic_s() + _TASKS_KEPT_S
+            self._next_s = machine.monotonic_s() + kept_s
 
 
 _TASK_SEARCHES: WeakKeyDictionary[AsyncClient, _TaskSearch] = WeakKeyDictionary()

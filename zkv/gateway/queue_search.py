@@ -1,22 +1,25 @@
 """Reads the work queues of all tables and apps for the metrics and the console, within a budget."""
 
 import asyncio
+from collections.abc import Awaitable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 from zkv.client.aio import AsyncClient
 from zkv.client.queues.blocking import wall_ms
-from zkv.client.runners import run_async
+from zkv.client.runners import run_async, start
+from zkv.core.apps.queues.rows import Span
+from zkv.core.client.durations import Duration
+from zkv.core.client.request import Request
 from zkv.core.formats import apps
 from zkv.core.formats.queues import DELIMITER
 from zkv.core.formats.tables import is_of_gateways
 from zkv.errors import ZkvError
-from zkv.monitoring.apps import find_app
+from zkv.monitoring.apps import SECTIONS, search_apps
 from zkv.monitoring.queues import QueueStatus, find_queues, read_status
 
 _SEARCH_S: Final = 2.0
 _APPS_S: Final = 1.0
-_APP_READS_MAX: Final = 500  # of one call
 _EMPTY_READS_MAX: Final = 20  # in a row without a queue; a table with the delimiter can have any other rows
 
 
@@ -37,38 +40,44 @@ class AppNames(NamedTuple):
 
 
 class AppSearch:
-    """Searches the apps in passes over their table. A pass can take several calls."""
+    """Searches the apps in passes over their table. A call begins a pass unless one runs, and a pass can outlast it."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
-        self._start = b""
-        self._found: set[str] = set()  # before `_start`
-        self._earlier: set[str] | None = None  # of the last whole pass
-        self._reads = 0
-        self._turn = asyncio.Lock()
+        self._pass: asyncio.Task[bool] | None = None
+        self._found: set[str] = set()  # by the latest pass
+        self._earlier: set[str] = set()  # before it; this is empty once that pass is whole
+        self._requests = 0
 
     async def names(self) -> AppNames:
-        """Continue the search for a limited time, and return what this pass and the last one have found."""
+        """Wait a limited time for the pass. The names are complete only if it ends meanwhile, without an error."""
         if all(table.name != apps.TABLE for table in (await self._client.shard_map()).tables):
             return AppNames([], is_complete=True)
-        before = self._reads
-        with suppress(ZkvError, TimeoutError):
-            async with asyncio.timeout(_APPS_S), self._turn:
-                await self._continue()
-        is_stuck = self._reads == before
-        names = sorted(self._found.union(self._earlier or ()))
-        return AppNames(names, self._earlier is not None and not is_stuck, is_stuck)
+        if self._pass is None or self._pass.done():
+            self._pass = start(self._search())
+        running, before = self._pass, self._requests
+        await asyncio.wait([running], timeout=_APPS_S)
+        names = sorted(self._found | self._earlier)
+        if running.done():
+            return AppNames(names, running.result(), not running.result())
+        return AppNames(names, is_complete=False, is_stuck=self._requests == before)
 
-    async def _continue(self) -> None:
-        for _ in range(_APP_READS_MAX):
-            app, start = await run_async(self._client.ask, find_app(self._start))
-            self._reads += 1
-            if app:
-                self._found.add(app)
-            if start is None:
-                self._start, self._found, self._earlier = b"", set(), self._found
-                return
-            self._start = start
+    async def _search(self) -> bool:
+        """Run one pass, and return whether it was whole. A silent shard holds up only its own section."""
+        self._found, self._earlier = set(), self._found | self._earlier
+        if is_whole := all(await asyncio.gather(*map(self._search_in, SECTIONS))):
+            self._earlier = set()
+        return is_whole
+
+    async def _search_in(self, section: Span) -> bool:
+        with suppress(ZkvError):
+            await run_async(self._ask, search_apps(section, self._found))
+            return True
+        return False
+
+    def _ask[T](self, request: Request[T], *, timeout_s: Duration | None = None) -> Awaitable[T]:
+        self._requests += 1
+        return self._client.ask(request, timeout_s=timeout_s)
 
 
 async def read_all_queues(client: AsyncClient, search: AppSearch) -> list[TableQueues]:

@@ -1,7 +1,8 @@
 """Finds the tasks that have due jobs and no worker, and those with new dead letters. Nothing here writes.
 
 A task is served if a live worker of its queue has it, however long its jobs wait for a slot or a limit. The search
-reads one page for each state of a queue and for each unserved task, so its cost does not follow the waiting jobs.
+reads one page for each state of a queue, which its partitions share, and at most one for each task and tenant with jobs
+in subqueues. So its cost does not follow the waiting jobs.
 """
 
 from collections.abc import Callable, Sequence
@@ -23,12 +24,14 @@ from zkv.core.client.steps import Steps, result_of
 from zkv.core.formats import apps, tasks, tenants
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.errors import CodecError, InvalidRequest
-from zkv.monitoring.apps import find_app
+from zkv.monitoring.apps import all_apps
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.problem_kinds import Kind
 from zkv.monitoring.task_problems import TaskProblem
 
 _PAGE_ROWS: Final = 200
+_SHARE_ROWS_MIN: Final = 8
+_SUBQUEUE_ROWS: Final = 32
 
 
 def find_task_problems(state: ClusterState, app: str | None = None) -> Steps[list[TaskProblem]]:
@@ -36,7 +39,7 @@ def find_task_problems(state: ClusterState, app: str | None = None) -> Steps[lis
     if state.map.table(apps.TABLE) is None or state.wall_s is None or not state.serves:
         return []
     found: list[TaskProblem] = []
-    for name in (yield from _all_apps()) if app is None else [app]:
+    for name in (yield from all_apps()) if app is None else [app]:
         for queue in (yield from stored_queues(name)):
             with suppress(CodecError, InvalidRequest):  # a foreign row must not hide the problems of other queues
                 found += yield from problems_of_queue(TaskRows(name, queue), int(state.wall_s * 1_000))
@@ -46,21 +49,16 @@ def find_task_problems(state: ClusterState, app: str | None = None) -> Steps[lis
 def problems_of_queue(rows: TaskRows, wall_ms: int) -> Steps[list[TaskProblem]]:
     """Search one queue at this time of the cluster. Raises CodecError or InvalidRequest for a foreign row."""
     parts = yield from parts_of(rows)
-    searches = [_unserved(parts, wall_ms), *[_with_new_letters(part, wall_ms) for part in parts]]
+    searches = [_unserved(parts, wall_ms), *[_with_new_letters(one, wall_ms, _share(one, parts)) for one in parts]]
     unserved, *with_letters = yield from concurrently(searches)
     failed = set[str]().union(*with_letters)
     found = [TaskProblem(Kind.JOBS_UNSERVED, rows.app, rows.name, task) for task in sorted(unserved)]
     return found + [TaskProblem(Kind.DEAD_LETTERS, rows.app, rows.name, task) for task in sorted(failed)]
 
 
-def _all_apps() -> Steps[list[str]]:
-    names = []
-    start: bytes | None = b""
-    while start is not None:
-        name, start = yield from find_app(start)
-        if name:
-            names.append(name)
-    return sorted(names)
+def _share(part: TaskRows, parts: Sequence[TaskRows]) -> int:
+    """The rows of a page in this part."""
+    return max(_PAGE_ROWS // (len(parts) - 1), _SHARE_ROWS_MIN) if part.partition else _PAGE_ROWS
 
 
 def _unserved(parts: Sequence[TaskRows], wall_ms: int) -> Steps[set[str]]:
@@ -74,18 +72,19 @@ def _unserved(parts: Sequence[TaskRows], wall_ms: int) -> Steps[set[str]]:
     def is_served(tag: str) -> bool:
         return any(worker.may_have(tag) for worker in workers)
 
-    names = set[str]().union(*(yield from concurrently([_unserved_in(part, wall_ms, is_served) for part in parts])))
+    searches = [_unserved_in(part, wall_ms, _share(part, parts), is_served) for part in parts]
+    names = set[str]().union(*(yield from concurrently(searches)))
     if not workers:  # only a worker gives a tick its job
         schedules = (yield from read_overview(rows, _PAGE_ROWS)).schedules
         names |= {one.schedule.task for one in schedules if one.next_ms is not None and one.next_ms <= wall_ms}
     return names
 
 
-def _unserved_in(rows: TaskRows, wall_ms: int, is_served: Callable[[str], bool]) -> Steps[set[str]]:
-    due = yield from _first_due(rows, wall_ms)
-    due += yield from _first_in_subqueues(rows, is_served)
+def _unserved_in(rows: TaskRows, wall_ms: int, most: int, is_served: Callable[[str], bool]) -> Steps[set[str]]:
+    due = yield from _first_due(rows, wall_ms, most)
     records = [one for one in map(rows.record, due) if not is_served(one.id[-tasks.TAG_DIGITS :])]
-    return (yield from _labels(rows, records, also_held=False))
+    names = yield from _labels(rows, records, also_held=False)
+    return names | (yield from _unserved_in_subqueues(rows, is_served))
 
 
 def _labels(rows: TaskRows, records: list[Record], *, also_held: bool) -> Steps[set[str]]:
@@ -97,36 +96,44 @@ def _labels(rows: TaskRows, records: list[Record], *, also_held: bool) -> Steps[
     return {rows.label_of(one.task) for one in records}
 
 
-def _first_due(rows: TaskRows, wall_ms: int) -> Steps[list[ScanRow]]:
+def _first_due(rows: TaskRows, wall_ms: int, most: int) -> Steps[list[ScanRow]]:
     """Read the first due records outside the subqueues. A held one is due if its worker has gone."""
     passed = Span(rows.timed.start, rows.timed_key((yield from rows.read_now_ms()) + 1))
-    ready, held, timed = yield from concurrently([_first_jobs(rows, span) for span in (rows.ready, rows.held, passed)])
-    dates = yield from rows.front(rows.dates_until(wall_ms), _PAGE_ROWS)
+    spans = (rows.ready, rows.held, passed)
+    ready, held, timed = yield from concurrently([_first_jobs(rows, span, most) for span in spans])
+    dates = yield from rows.front(rows.dates_until(wall_ms), most)
     delayed = [row for row in timed if not rows.dated(row[0])]  # the key of a dated job has only an estimate
     dated = yield from _existing(rows, [rows.timed.start + value for _, _, value in dates.rows])
     return [*ready, *held, *delayed, *(yield from _uncancelled(rows, dated))]
 
 
-def _first_in_subqueues(rows: TaskRows, is_served: Callable[[str], bool]) -> Steps[list[ScanRow]]:
-    """Read the first records of each unserved task, and skip those of the others. A partition has them by tenant."""
-    found: list[ScanRow] = []
-    digits = tasks.TAG_DIGITS + (tenants.ID_DIGITS if rows.partition else 0)
+def _unserved_in_subqueues(rows: TaskRows, is_served: Callable[[str], bool]) -> Steps[set[str]]:
+    """Read short pages, and skip the other records of the task in which a page ends. A partition has them by tenant."""
+    names, named = set[str](), set[str]()
+    length = len(rows.subqueues.start) + tasks.TAG_DIGITS + (tenants.ID_DIGITS if rows.partition else 0)
+
+    def is_open(key: bytes) -> bool:
+        tag = key[length - tasks.TAG_DIGITS : length].decode(errors="replace")
+        return tag not in named and not is_served(tag)
+
     start, end = rows.subqueues
-    while start < end and (first := (yield from rows.front(Span(start, end), 1)).rows):
-        prefix = first[0][0][: len(rows.subqueues.start) + digits]
-        start = after_prefix(prefix)
-        if not is_served(prefix[-tasks.TAG_DIGITS :].decode(errors="replace")):
-            found += yield from _first_jobs(rows, Span(prefix, start))
-    return found
+    while start < end and (front := (yield from rows.front(Span(start, end), _SUBQUEUE_ROWS))).rows:
+        jobs = yield from _uncancelled(rows, [row for row in front.rows if is_open(row[0])])
+        names |= yield from _labels(rows, [*map(rows.record, jobs)], also_held=False)
+        named.update(map(tasks.tag_of, names))
+        last, start = front.rows[-1][0][:length], front.position or end
+        if not is_open(last) or any(key.startswith(last) for key, _, _ in jobs):
+            start = max(start, after_prefix(last))
+    return names
 
 
-def _first_jobs(rows: TaskRows, span: Span) -> Steps[list[ScanRow]]:
+def _first_jobs(rows: TaskRows, span: Span, most: int) -> Steps[list[ScanRow]]:
     """Read the first page that has jobs. The record of a cancelled job can stay until a worker reaches it."""
     found: list[ScanRow] = []
     start: bytes | None = span.start
     while start is not None and not found:
-        front = yield from rows.front(Span(start, span.end), _PAGE_ROWS)
-        found, start = (yield from _uncancelled(rows, front.rows)), front.position
+        front = yield from rows.front(Span(start, span.end), most)
+        found, start, most = (yield from _uncancelled(rows, front.rows)), front.position, _PAGE_ROWS
     return found
 
 
@@ -139,12 +146,12 @@ def _uncancelled(rows: TaskRows, page: Sequence[ScanRow]) -> Steps[list[ScanRow]
     return [row for key, row in by_cancel_key.items() if key not in cancelled]
 
 
-def _with_new_letters(rows: TaskRows, wall_ms: int) -> Steps[set[str]]:
+def _with_new_letters(rows: TaskRows, wall_ms: int, most: int) -> Steps[set[str]]:
     """Read each task's last letter. Also read the first letters, since that one can be gone or have no hint."""
     prefix = rows.key(tasks.LAST_DEAD, "")
     hints = yield from rows.front(Span(prefix, after_prefix(prefix)), _PAGE_ROWS)
     last = yield from _existing(rows, [rows.dead.start + value for _, _, value in hints.rows])
-    first = [rows.record(row) for row in (yield from rows.front(rows.dead, _PAGE_ROWS)).rows]
+    first = [rows.record(row) for row in (yield from rows.front(rows.dead, most)).rows]
     recent = [one for one in first if abs(wall_ms - one.time_ms) < tasks.NEW_LETTER_MS]
     return (yield from _labels(rows, [*recent, *map(rows.record, last)], also_held=True))
 

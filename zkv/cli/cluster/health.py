@@ -9,8 +9,8 @@ import typer
 
 import zkv
 from zkv.cli import options as o
-from zkv.cli.cluster.status import load_whole_state
-from zkv.cli.render import note, print_json
+from zkv.cli.cluster.status import load_server_state, load_whole_state, note_unchecked_tasks
+from zkv.cli.render import print_json
 from zkv.cli.units import duration_option
 from zkv.core.apps.start import require_app_name
 from zkv.errors import Timeout, Unavailable
@@ -53,15 +53,15 @@ def health(
     if as_json:
         found = [{"kind": problem.kind.label, "text": problem.line} for problem in find_problems(state)]
         role = {} if state.serves else {"role": state.map.role.kind.name.lower(), "lag_s": lag_s(state)}
-        print_json({"healthy": not missing, "missing": missing, "warnings": others, "problems": found} | role)
+        lists = {"missing": missing, "warnings": others, "problems": found, "has_all_tasks": not state.tasks_error}
+        print_json({"healthy": not missing, **lists, **role})
     else:
         print("\n".join(missing) if missing else "healthy: every shard has a leader and all its copies", flush=True)
         if state.map.role.is_standby and not missing:
             print(role_text(state), flush=True)
         for warning in others:
             print(f"warning: {warning}", file=sys.stderr)
-        if state.tasks_error:
-            note(f"no tasks were checked: {state.tasks_error}")
+        note_unchecked_tasks(state)
     if missing:
         raise typer.Exit(o.FAILED)
 
@@ -82,6 +82,8 @@ def _wait_until_complete(
 
 
 def _state_by(client: zkv.Client, end_s: float, failures: _Failures, app: str | None) -> ClusterState:
+    while time.monotonic() < end_s and failures(load_server_state(client)):  # the search of the apps costs more
+        time.sleep(_POLL_S)
     while failures(state := load_whole_state(client, app)) and time.monotonic() < end_s:
         time.sleep(_POLL_S)
     return state

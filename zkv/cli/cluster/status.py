@@ -9,7 +9,7 @@ import typer
 import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.gateways import show_gateways
-from zkv.cli.render import human_bytes, print_json, show_rows, show_table
+from zkv.cli.render import human_bytes, note, print_json, show_rows, show_table
 from zkv.client.documents.unserved_ttl import UnservedTtl
 from zkv.client.runners import run
 from zkv.core.apps.tasks.inventory import stored_queues
@@ -54,11 +54,19 @@ def status(
     if as_json:
         gateways = None if state.gateways is None else state.gateway_rows()
         processes = {"nodes": state.node_rows(), "coordinator_rows": state.coordinator_rows(), "gateways": gateways}
-        print_json(state.totals() | {"problems": found, "upgrade": reminder(state)} | processes)
+        checks = {"problems": found, "has_all_tasks": not state.tasks_error, "upgrade": reminder(state)}
+        print_json(state.totals() | checks | processes)
     else:
         _show_status(state, found)
+        note_unchecked_tasks(state)
     if check and all_missing(state):
         raise typer.Exit(o.FAILED)
+
+
+def note_unchecked_tasks(state: ClusterState) -> None:
+    """Say so if the problems can lack those of tasks."""
+    if state.tasks_error:
+        note(f"no tasks were checked: {state.tasks_error}")
 
 
 def _show_status(state: ClusterState, found: list[str]) -> None:
@@ -293,14 +301,18 @@ def load_cluster_state(client: zkv.Client) -> ClusterState:
     return state_of(answers, client.shard_map())
 
 
-def load_whole_state(client: zkv.Client, app: str | None = None) -> ClusterState:
+def load_server_state(client: zkv.Client) -> ClusterState:
     """Read the shard map, the status of every process, and the reports of the gateways. Find the voters that lag.
 
-    The result's `gateways` is None if their table cannot be read or accepts no writes. Its `tasks` are those of `app`,
-    or else of all apps if they can be read.
+    The result's `gateways` is None if their table cannot be read or accepts no writes.
     """
     state = read_until_caught_up(lambda: load_cluster_state(client), time.monotonic, time.sleep)
-    state = run(client.ask, with_gateways(state), GATEWAYS_S)
+    return run(client.ask, with_gateways(state), GATEWAYS_S)
+
+
+def load_whole_state(client: zkv.Client, app: str | None = None) -> ClusterState:
+    """Add the problems of apps to `load_server_state`. The `tasks` are those of `app`, or else of all apps."""
+    state = load_server_state(client)
     state = run(client.ask, UnservedTtl().added_to(state, time.monotonic()), GATEWAYS_S)
     if app is not None and state.serves:
         if state.map.table(apps.TABLE) is None or not run(client.ask, stored_queues(app)):
@@ -309,4 +321,4 @@ def load_whole_state(client: zkv.Client, app: str | None = None) -> ClusterState
     try:
         return replace(state, tasks=run(client.ask, find_task_problems(state), GATEWAYS_S))
     except ZkvError as error:  # the user lacks the right, or a shard does not answer
-        return replace(state, tasks_error=f"{error}; or name one app by --app")
+        return replace(state, tasks_error=f"{error}; `zkv health --app NAME` checks one app")

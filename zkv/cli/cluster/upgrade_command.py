@@ -6,7 +6,7 @@ import typer
 
 import zkv
 from zkv.cli import options as o
-from zkv.cli.cluster.status import load_whole_state
+from zkv.cli.cluster.status import load_server_state
 from zkv.cli.render import print_json
 from zkv.core.client import admin
 from zkv.core.protocol import versions
@@ -28,7 +28,7 @@ def finish(
     Example: zkv upgrade finish
     """
     with o.connected(address, timeout) as client:
-        state = load_whole_state(client)
+        state = load_server_state(client)
         is_finished = state.map.finished >= versions.PROTOCOL_VERSION  # older gateways may then run
         require_release(replace(state, gateways=[]) if is_finished else state, zkv.__version__)
         client.ask(admin.finish_upgrade()).result()

@@ -33,7 +33,7 @@ from zkv.core.formats.queues import DELIMITER
 from zkv.core.formats.tasks import QUEUE_PREFIX
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.files.json_file import json_field
-from zkv.monitoring.apps import find_app
+from zkv.monitoring.apps import all_apps
 from zkv.monitoring.durations import human_duration
 from zkv.monitoring.queues import QueueStatus, dead_record, dead_records, find_queues, read_status, read_value
 from zkv.monitoring.tasks import Activity, read_activity
@@ -380,20 +380,11 @@ def _table_of(table: str, of_app: str | None) -> str:
     return apps.TABLE
 
 
-def _apps(client: zkv.Client) -> list[str]:
-    names: list[str] = []
-    start: bytes | None = b""
-    while start is not None:
-        name, start = run(client.ask, find_app(start))
-        names += [name] if name else []
-    return sorted(names)
-
-
 def _find(client: zkv.Client, table: str, of_app: str | None) -> Iterator[QueueRows]:
     """Yield the queues of a table, of an app, or of all apps. A table that queues create need not exist yet."""
     if table in (_TABLE, apps.TABLE) and table not in ShardMap(client.shard_map()).tables_by_name:
         return
-    for owner in _apps(client) if table == apps.TABLE and not of_app else [of_app or ""]:
+    for owner in run(client.ask, all_apps()) if table == apps.TABLE and not of_app else [of_app or ""]:
         cursor: str | None = None
         while True:
             names, cursor = run(client.ask, find_queues(table, cursor, owner))

@@ -65,6 +65,7 @@ def picture_of(state: ClusterState) -> Picture:
     summary: Row = {
         "totals": _selected(state.totals(), _TOTALS),
         "warnings": warnings,
+        "has_all_tasks": not state.tasks_error,
         "gathered": Explanations(state).gathering(state.map.nodes),
         "role": role_text(state),
         "backup_ages_s": _backup_ages_s(state),

@@ -29,11 +29,11 @@ class Chosen(NamedTuple):
 
 
 def parts_of[R: QueueRows](rows: R) -> Steps[list[R | TaskRows]]:
-    """Return the queue, followed by those of its partitions that have any row."""
+    """Return the queue, followed by those of its partitions that have a job or a dead letter."""
     if not isinstance(rows, TaskRows) or not (yield from _has_tenants(rows)):
         return [rows]
     parts = [TaskRows(rows.app, rows.queue, partition) for partition in apps.partitions(rows.app)]
-    used = yield from concurrently([_has_rows(part) for part in parts])
+    used = yield from concurrently([_has_jobs(part) for part in parts])
     return [rows, *[part for part, is_used in zip(parts, used, strict=True) if is_used]]
 
 
@@ -77,7 +77,7 @@ def across[T](
     number, cursor, items = int(found[1]), found[2] or None, []
     while number < len(partitions) and not items:
         part = TaskRows(rows.app, rows.queue, partitions[number])
-        if cursor is not None or (yield from _has_rows(part)):
+        if cursor is not None or (yield from _has_jobs(part)):
             items, cursor = yield from step(part, cursor)
         if cursor is not None:
             break
@@ -103,6 +103,7 @@ def _has_tenants(rows: TaskRows) -> Steps[bool]:
     return not rows.partition and (yield ops.get(rows.tenants_key, table=rows.table)) is not None
 
 
-def _has_rows(rows: TaskRows) -> Steps[bool]:
-    pages = yield from Scan(rows.table, start=rows.whole.start, end=rows.whole.end, limit=1, headers=True).pages()
+def _has_jobs(rows: TaskRows) -> Steps[bool]:
+    """Each job has a body. Other rows, such as the clock, stay in a partition long after its last job."""
+    pages = yield from Scan(rows.table, prefix=rows.body_key(""), limit=1, headers=True).pages()
     return any(page.rows for page in pages)

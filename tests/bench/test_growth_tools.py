@@ -24,7 +24,7 @@ SMALL = {
     "growth.large_transaction": ("--puts 5000", "percentile"),
     "growth.large_value": ("--mib 8", "percentile"),
     "growth.life": ("DIRECTORY --rows 20000 --scale 0.05", ""),
-    "growth.many_tenants": ("rest expiry memory --tenants 100 --after 0 --seconds 1", " over "),
+    "growth.many_tenants": ("rest watched expiry memory --tenants 100 --after 0 --seconds 1", " over "),
     "growth.memory": ("--minutes 0.1", "growth"),
     "growth.migration": ("--tenants 200", "CPU time"),
     "growth.million_documents": ("--documents 2500 --baseline 1250", " over "),

@@ -1,9 +1,11 @@
-"""What many tenants cost: `python -m tools.growth.many_tenants rest expiry memory`.
+"""What many tenants cost: `python -m tools.growth.many_tenants rest watched expiry memory`.
 
 Each tenant gets a document with a TTL index, a job and a cached result.
 
 - `rest`: two clusters, each with a gateway and a worker, have one tenant and 10,000. When the jobs are done, their CPU
   times are compared over the same seconds.
+- `watched`: one cluster is empty, and one has 10,000 tenants whose jobs are done. No worker runs. Each gateway is asked
+  for its metrics every 15 s, and the CPU times are compared. A new app must then show in the console within 10 s.
 - `expiry`: one node has 10,000 tenants, a worker and no gateway. Documents of a tenth of the tenants expire at one
   moment, and must be gone within a minute.
 - `memory`: this process creates and serves 100,000 tenants. Its memory must not grow during the second half.
@@ -11,6 +13,7 @@ Each tenant gets a document with a TTL index, a job and a cached result.
 
 import asyncio
 import gc
+import json
 import os
 import subprocess
 import time
@@ -18,6 +21,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from typing import Annotated
+from urllib.request import ProxyHandler, build_opener
 
 import psutil
 
@@ -33,6 +37,9 @@ _DAY_S = 86_400
 _CALLERS = 48
 _JOBS_S_MAX = 600
 _REST_MAX = 1.2
+_WATCHED_MAX = 1.3
+_SCRAPE_S = 15
+_NEW_APP_S_MAX = 10
 _LATE_S_MAX = 60
 _WRITE_S = 0.01  # the time that is planned for writing one document
 _MEMORY_GROWTH_MAX = 1.05
@@ -113,6 +120,58 @@ def _rest(bench: Bench, tenants: int, after_s: float, seconds: float) -> None:
     bench.at_most("CPU time at rest, over one tenant", used_ms["all", "many"] / used_ms["all", "one tenant"], _REST_MAX)
 
 
+def _get(cluster: Cluster, path: str) -> str:
+    with build_opener(ProxyHandler({})).open(cluster.http_url + path, timeout=60) as answer:
+        return str(answer.read().decode())
+
+
+def _watched(bench: Bench, tenants: int, after_s: float, seconds: float) -> None:
+    clusters = {"empty": bench.cluster(gateways=1), "many": (many := bench.cluster(gateways=1))}
+    with bench.scope():
+        _fill(bench, many, tenants)
+    pids = {("nodes", side): [one.pid(name) for name in one.names] for side, one in clusters.items()}
+    pids |= {("gateway", side): [one.pid("gateway1")] for side, one in clusters.items()}
+    pids |= {("all", side): pids["nodes", side] + pids["gateway", side] for side in clusters}
+
+    def scrape_for(duration_s: float) -> list[str]:
+        """Return the texts of the cluster with tenants."""
+        texts, began_s, count = [], time.monotonic(), max(round(duration_s / _SCRAPE_S), 1)
+        for number in range(1, count + 1):
+            texts.append({side: _get(one, "/metrics") for side, one in clusters.items()}["many"])
+            time.sleep(max(began_s + number * duration_s / count - time.monotonic(), 0))
+        return texts
+
+    scrape_for(after_s)
+    before_s = {cell: cpu_s_of(*own) for cell, own in pids.items()}
+    texts = scrape_for(seconds)
+    used_ms = {cell: 1_000 * (cpu_s_of(*own) - before_s[cell]) / seconds for cell, own in pids.items()}
+    for (role, side), cpu_ms in used_ms.items():
+        bench.record(f"{role} with metrics", {"cpu_ms_per_s": cpu_ms}, side)
+    ratio = used_ms["all", "many"] / used_ms["all", "empty"]
+    bench.at_most("CPU time with metrics, over an empty cluster", ratio, _WATCHED_MAX)
+    lines = ['zkv_queue_search_complete{table="documents"} 1', "zkv_task_search_complete 1", 'app="service"']
+    bench.none("missing in the metrics", [line for text in texts for line in lines if line not in text])
+    bench.at_most("seconds until the console shows a new app", _new_app_s(bench, many), _NEW_APP_S_MAX)
+
+
+def _new_app_s(bench: Bench, cluster: Cluster) -> float:
+    """Give a new app a dead letter, and wait until the routes of Queues and Overview have it."""
+
+    def is_shown() -> bool:
+        listed, dead = (json.loads(_get(cluster, f"/v1/console/{route}")) for route in ("apps", "dead-counts"))
+        return source in listed["sources"] and source in [one["source"] for one in dead["items"]]
+
+    source, queue = "documents.new.*", bench.client(cluster).app("new").queue("mail")
+    assert not is_shown()
+    began_s = time.monotonic()
+    queue.put(1)
+    job = queue.claim()
+    assert job is not None
+    job.fail("no route")
+    wait_until(is_shown, "the console shows the new app", within_s=6 * _NEW_APP_S_MAX)
+    return time.monotonic() - began_s
+
+
 def _expiry(bench: Bench, tenants: int, after_s: float) -> None:
     def stored(tenant: int) -> list[str]:
         """The app's own handle would hide the expired documents."""
@@ -146,7 +205,7 @@ def _memory(bench: Bench, tenants: int) -> None:
 @benchmark
 def measure(
     bench: Bench,
-    trials: Annotated[Sequence[str], ("rest", "expiry", "memory")],
+    trials: Annotated[Sequence[str], ("rest", "watched", "expiry", "memory")],
     tenants: Annotated[int, "in place of the trial's own number"] = 0,
     after: Annotated[float, "seconds from the last job to the rest or the expiry"] = 45,
     seconds: Annotated[float, "length of the measurement at rest"] = 60,
@@ -154,6 +213,7 @@ def measure(
     """Run the chosen trials."""
     runs = {
         "rest": partial(_rest, bench, tenants or 10_000, after, seconds),
+        "watched": partial(_watched, bench, tenants or 10_000, after, seconds),
         "expiry": partial(_expiry, bench, tenants or 10_000, after),
         "memory": partial(_memory, bench, tenants or 100_000),
     }

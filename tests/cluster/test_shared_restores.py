@@ -195,21 +195,23 @@ def test_restore_begins_anew_after_a_change(cluster, client, tmp_path, monkeypat
     wait_until(lambda: not staged_names(client), "the drop of the first attempt's tables")
 
 
-def test_restore_does_not_continue_after_one_table_was_emptied(cluster, client, tmp_path, monkeypatch, capsys):
-    rows, tables = {b"%03d" % number: b"v" for number in range(40)}, ["kept", "cleared"]
+@pytest.mark.parametrize("ttl_s", [None, 3_600])
+def test_restore_does_not_continue_after_one_table_was_emptied(cluster, client, tmp_path, monkeypatch, capsys, ttl_s):
+    cleared = f"cleared{ttl_s}"
+    rows, tables = {b"%03d" % number: b"v" for number in range(40)}, [f"kept{ttl_s}", cleared]
     for table in tables:
         client.create_table(table, "range")
-        client.mput(rows, table=table)
+        client.mput(rows, table=table, ttl_s=ttl_s)
     parts = divide(cluster, tmp_path, tables, 10)
     for table in tables:
         client.drop_table(table)
     interrupt(cluster, monkeypatch, tmp_path, after=parts - 2)
-    client.delete_range(prefix="0", table="cleared")
-    client.put("new", "row", table="cleared")
+    client.delete_range(prefix="0", table=cleared)
+    client.put("new", "row", table=cleared)
     assert command(cluster, "restore", tmp_path) != 0
     assert "--replace replaces them" in capsys.readouterr().err
     assert command(cluster, "restore", tmp_path, "--replace") == 0
-    assert dict(client.scan(table="cleared")) == rows
+    assert dict(client.scan(table=cleared)) == rows
     wait_until(lambda: not staged_names(client), "the drop of the first attempt's journal")
 
 

@@ -157,11 +157,12 @@ class Journal:
         return {int(key.partition(b"/")[2]): msgspec.msgpack.decode(value, type=Written) for key, value in rows}
 
     def finds_emptied_table(self, step: str) -> bool:
-        """Whether a serving table has lost the samples of all shares for which this step is recorded."""
+        """Whether a serving table has lost all samples that should still exist, of the shares with this step."""
         samples: dict[str, list[bytes]] = {}
         for written in self.recorded(step).values():
-            for table, key in written.samples.items():
-                samples.setdefault(table, []).append(key)
+            for table, (until_s, key) in written.samples.items():
+                if time.time() < until_s:
+                    samples.setdefault(table, []).append(key)
         return any(all(self._client.get(key, table=table) is None for key in keys) for table, keys in samples.items())
 
     def record(self, step: str, number: int, written: Written) -> None:

@@ -8,6 +8,8 @@ A restore writes in four steps, each only after all rows of the one before are a
 4. the catalogue of documents
 """
 
+import math
+import time
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -32,7 +34,7 @@ class Written(Struct, array_like=True):
 
     `rows` counts all rows of the pieces, and `ended` those whose TTL had ended. `second` has the rows of step 2 by
     table. `results` has the digests of the cached results that were written into a serving table. `samples` has, by
-    table, the key of one written row without a TTL.
+    table, the written row that lasts longest: the time until which it surely exists, and its key.
     """
 
     rows: int = 0
@@ -41,7 +43,7 @@ class Written(Struct, array_like=True):
     second: dict[str, list[ArchivedRow]] = field(default_factory=dict)
     catalogue: list[ArchivedRow] = field(default_factory=list)
     results: set[bytes] = field(default_factory=set)
-    samples: dict[str, bytes] = field(default_factory=dict)
+    samples: dict[str, tuple[float, bytes]] = field(default_factory=dict)
 
     def merge(self, other: "Written") -> None:
         """Add what remains of other pieces."""
@@ -104,15 +106,21 @@ class PieceWriter:
         if table.name == DOCUMENTS and DOCUMENTS not in self._writer.staged_names:
             self._digests.add(piece)
         if isinstance(piece, LargePart):
+            self._sample(table.name, [piece.row] if piece.is_last else [])
             self._writer.write_part(table.name, piece)
             return
         rows = list(piece.rows)
         if table.name in (DOCUMENTS, gateways.TABLE):
             rows = [row for row in rows if not describes_gateway(table, row)]
         rows = self._queues.adjusted(table.name, rows)
-        if table.name not in self._written.samples and (key := next((row.key for row in rows if not row.ttl_ms), None)):
-            self._written.samples[table.name] = key
+        self._sample(table.name, rows)
         self._writer.write(table.name, rows)
+
+    def _sample(self, table: str, rows: Sequence[ArchivedRow]) -> None:
+        known = self._written.samples.get(table, (0.0, b""))
+        if rows and known[0] < math.inf:
+            left_ms, key = max([(row.ttl_ms or math.inf, row.key) for row in rows])
+            self._written.samples[table] = max(known, (time.time() + left_ms / 1_000, key))
 
     def _aged_rows(self, table: ArchivedTable, rows: list[ArchivedRow]) -> Sequence[ArchivedRow]:
         aged = self._ageing.piece(table, Rows(0, tuple(rows)))

@@ -1,6 +1,7 @@
 """Changes of users and roles: the replicated policy, its way to the nodes, and the requests that are refused."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.core.coordinator.fake_cluster import CLIENT, FakeCluster, FakeNode
 from tests.core.coordinator.lost_map import lose_map
@@ -8,6 +9,7 @@ from tests.core.coordinator.users import change, cluster
 from zkv import limits
 from zkv.core.access.rules import AccessPolicy, AccessRules, Right
 from zkv.core.access.scram import ClientLogin, make_verifier
+from zkv.core.access.tenant_rights import tenant_grant
 from zkv.core.coordinator.admin.users import PUBLISH_MS
 from zkv.core.coordinator.state.state import CoordinatorState, decode_command, encode
 from zkv.core.message import Message
@@ -163,3 +165,13 @@ def test_a_recovered_map_has_the_newest_policy_of_the_nodes(cluster: FakeCluster
         True,
     )
     assert found.version > newest.version
+
+
+@pytest.mark.rule(123)
+def test_a_right_on_one_tenant_only_reads_and_waits_for_the_finish(cluster: FakeCluster) -> None:
+    grant = ChangeGrant(1, "support", Right.READ, tenant_grant("shop", "acme", "0" * 16).pattern, True)
+    cluster.state.map.finished = 10
+    assert "zkv upgrade finish" in change(cluster, grant)[0].what
+    cluster.state.map.finished = 11
+    replies = change(cluster, replace(grant, id=2, right=Right.WRITE), replace(grant, id=3))
+    assert [type(reply) for reply in replies] == [m.AdminError, m.AdminOk]

@@ -26,7 +26,7 @@ from zkv.backup.tuned_settings import restore_settings
 from zkv.backup.users import require_restorable
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
-from zkv.cli.backups.restore_output import note_held_jobs, print_plan, print_result
+from zkv.cli.backups.restore_output import note_ended_rights, note_held_jobs, print_plan, print_result
 from zkv.cli.backups.sources import ClusterOption, Source, SourceArgument, ToOption
 from zkv.cli.file_progress import progress
 from zkv.cli.interrupts import InterruptFlag
@@ -185,6 +185,7 @@ def restore_archive(
         job.restore_users()
         with job.running():
             rows = _write(job, archive, position, address, timeout_s, interruption)
+        note_ended_rights(client, checked, has_replaced=bool(job.replaced))
     note_held_jobs(checked, job.held_tenants)
     if adopted is not None:
         after_restore(adopted, cluster, note)

@@ -1,13 +1,17 @@
 """What `zkv restore` prints at its end, or in place of the restore with `--dry-run`."""
 
+import shlex
 from collections.abc import Sequence
 
 from zkv.backup.points.timeline import shown_time
 from zkv.backup.restoring import Checked
 from zkv.cli.backups import backup_options as b
 from zkv.cli.render import note, print_json
+from zkv.client.client import Client
+from zkv.client.tenant_grants import tenants_of
 from zkv.core.apps.tenants.tenant import Tenant
-from zkv.core.formats.apps import partition_of
+from zkv.core.formats.apps import TABLE, partition_of
+from zkv.errors import ZkvError
 
 
 def note_held_jobs(checked: Checked, held_tenants: Sequence[Tenant]) -> None:
@@ -21,6 +25,25 @@ def note_held_jobs(checked: Checked, held_tenants: Sequence[Tenant]) -> None:
         note(f"zkv: the tenant {one.name!r} of app {one.app} runs no jobs until `zkv tenants release-jobs`")
     for name in [one.name for one in checked.tenants if one.name != one.saved.name]:
         note(f"zkv: until then, reports over all tenants and iteration over `app.tenants` leave out {name!r}")
+
+
+def note_ended_rights(client: Client, checked: Checked, *, has_replaced: bool) -> None:
+    """Say which rights on single tenants must be granted again, because these tenants have other IDs now."""
+    is_whole = checked.access.roles or any(one.name == TABLE for one in checked.tables.values())
+    if not (is_whole or checked.tenants):
+        return
+    try:
+        roles = client.access_rules().policy.roles
+        tenants = tenants_of(client, roles)
+    except ZkvError:  # only an administrator can read the roles, and the restore can have ended this login
+        if has_replaced:
+            note("zkv: a right on a replaced tenant can have ended; `zkv role list` shows which to grant again")
+        return
+    restored = {(one.app, one.name) for one in checked.tenants}
+    for role, one in [(each.name, tenants.get(grant.tables)) for each in roles for grant in each.grants]:
+        if one is not None and one.state == "replaced" and (is_whole or (one.app, one.name) in restored):
+            command = f"zkv role grant {role} read --tenant {shlex.quote(f'{one.app}/{one.name}')}"
+            note(f"zkv: the role {role} has lost its right on the tenant {one.name!r}; grant it again: {command}")
 
 
 def print_result(source: str, checked: Checked, rows: int, ended: int, *, as_json: bool) -> None:

@@ -11,9 +11,10 @@ import typer
 from zkv.cli import options as o
 from zkv.cli.render import is_terminal, print_json, show_table
 from zkv.cli.units import duration_option, size_option
+from zkv.client import tenant_grants
 from zkv.client.client import Client
 from zkv.core.access.changes import find_user, grants_of
-from zkv.core.access.rules import AnyUser, Grant, Right
+from zkv.core.access.rules import ALL_TABLES, AnyUser, Right
 from zkv.core.access.scram import SALT_BYTES, Verifier, make_verifier
 from zkv.core.client.users import requests
 from zkv.errors import InvalidRequest
@@ -26,7 +27,10 @@ _TOKEN_S_MAX: Final = 10 * 365 * 86_400
 NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="Name of the user.")]
 RoleArgument = Annotated[str, typer.Argument(metavar="ROLE", help="Name of the role.")]
 RightArgument = Annotated[Right, typer.Argument(help="write includes read, and admin includes both.")]
-TablesArgument = Annotated[str, typer.Argument(metavar="TABLES", help="A table, or a pattern such as shop-* or *.")]
+TablesArgument = Annotated[
+    str | None, typer.Argument(metavar="[TABLES]", help="A table, or a pattern such as shop-* or *.")
+]
+TenantOption = Annotated[str | None, typer.Option(metavar="APP/NAME", help="One tenant, in place of TABLES.")]
 RolesOption = Annotated[list[str] | None, typer.Option("--role", metavar="ROLE", help="Role of the user; repeatable.")]
 
 
@@ -204,38 +208,51 @@ def print_token(
 def grant(
     role: RoleArgument,
     right: RightArgument,
-    tables: TablesArgument,
+    tables: TablesArgument = None,
+    tenant: TenantOption = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
 ) -> None:
-    """Give a role a right on tables. This creates the role if it is missing.
+    """Give a role a right on tables, or to read one tenant. This creates the role if it is missing.
 
-    The right admin on * includes the management of nodes, users and settings.
+    The right admin on * includes the management of nodes, users and settings. A right on a tenant covers its
+    documents, and ends when the tenant is dropped or a restore replaces it.
 
     Example: zkv role grant shop write 'shop-*'
+    Example: zkv role grant support read --tenant billing/acme
     """
-    request = requests.grant(role, right, tables)
+    named = _tenant_of(right, tables, tenant)
+    request = requests.grant(role, right, tables or ALL_TABLES)  # checks the names
     with o.connected(address, timeout) as client:
-        client.ask(request).result()
+        if named is None:
+            client.ask(request).result()
+        else:
+            tenant_grants.grant(client, role, *named)
 
 
 @role_app.command()
 def revoke(
     role: RoleArgument,
     right: RightArgument,
-    tables: TablesArgument,
+    tables: TablesArgument = None,
+    tenant: TenantOption = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
 ) -> None:
     """Remove a grant, as `zkv role list` shows it. A role without grants is removed.
 
     Example: zkv role revoke shop write 'shop-*'
+    Example: zkv role revoke support read --tenant billing/acme
     """
-    request = requests.revoke(role, right, tables)
+    named = _tenant_of(right, tables, tenant)
+    requests.revoke(role, right, tables or ALL_TABLES)  # checks the names
     with o.connected(address, timeout) as client:
-        if Grant(right, tables) not in grants_of(client.access_rules().policy, role):
-            raise InvalidRequest(f"role {role} has no grant {right} {tables}: see `zkv role list`")
-        client.ask(request).result()
+        held = [one.tables for one in grants_of(client.access_rules().policy, role) if one.right is right]
+        patterns = [one for one in held if one == tables] if named is None else tenant_grants.with_name(held, *named)
+        if not patterns:
+            raise InvalidRequest(f"role {role} has no grant {right} {tables or tenant}: see `zkv role list`")
+        for pattern in patterns:
+            client.ask(requests.revoke(role, right, pattern)).result()
 
 
 @role_app.command("list")
@@ -248,11 +265,29 @@ def list_roles(
     """
     with o.connected(address, timeout) as client:
         found = client.access_rules().policy.roles
+        tenants = tenant_grants.tenants_of(client, found)
     rows = [(role.name, str(grant.right), grant.tables) for role in found for grant in role.grants]
     if as_json:
-        print_json({"grants": [dict(zip(("role", "right", "tables"), row, strict=True)) for row in rows]})
+        grants = [dict[str, object](zip(("role", "right", "tables"), row, strict=True)) for row in rows]
+        for one, (_, _, tables) in zip(grants, rows, strict=True):
+            one |= {"tenant": tenants[tables]._asdict()} if tables in tenants else {}
+        print_json({"grants": grants})
     else:
-        show_table(["role", "right", "tables"], rows)
+        shown = {tables: tenant.shown(tables) for tables, tenant in tenants.items()}
+        show_table(["role", "right", "tables"], [(*row[:2], shown.get(row[2], row[2])) for row in rows])
+
+
+def _tenant_of(right: Right, tables: str | None, tenant: str | None) -> tuple[str, str] | None:
+    """Return the app and the name in `--tenant`, or None for TABLES. Raises InvalidRequest."""
+    if bool(tables) == (tenant is not None) or tables == "":
+        raise InvalidRequest("give either TABLES or --tenant APP/NAME")
+    if tenant is None:
+        return None
+    if right is not Right.READ:
+        raise InvalidRequest("a right on one tenant can only be `read`", advice="grant `write` on documents.APP.*")
+    from zkv.backup.selection import tenant_in  # it loads the document store
+
+    return tenant_in(tenant)
 
 
 def _user(client: Client, name: str) -> AnyUser:

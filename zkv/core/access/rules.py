@@ -20,6 +20,7 @@ from zkv.core.staged_names import final_name
 
 CLUSTER: Final = ""  # in place of a table: the nodes, users and settings of the cluster. Only the pattern * covers it.
 ALL_TABLES: Final = "*"
+TENANT_PATTERNS: Final = "tenant."  # begins the pattern of a right on one tenant: see `tenant_rights`
 RATE_MAX: Final = 2**53
 
 # Stored names and patterns can end with a line end; see `require_one_line`.
@@ -153,6 +154,7 @@ class AccessRules:
         self._tokens = {self.token(name, one): (name, one) for name in self._users for one in self.verifiers(name)}
         self._decisions: dict[tuple[str, Right, str], bool] = {}
         self._on_some_database: dict[tuple[str, Right], bool] = {}
+        self._tenant_patterns: dict[str, frozenset[str]] = {}
 
     @property
     def version(self) -> int:
@@ -191,6 +193,13 @@ class AccessRules:
             names = [name for grant in self._grants(user) for name in grant.tables.replace("*", "x").split(".") if name]
             self._on_some_database[user, right] = any(self.permits_database(user, right, name) for name in names)
         return self._on_some_database[user, right]
+
+    def tenant_patterns(self, user: str) -> frozenset[str]:
+        """The patterns of the user's grants that can name a tenant."""
+        if user not in self._tenant_patterns:
+            patterns = [grant.tables for grant in self._grants(user) if grant.right is Right.READ]
+            self._tenant_patterns[user] = frozenset([one for one in patterns if one.startswith(TENANT_PATTERNS)])
+        return self._tenant_patterns[user]
 
     def verifier(self, user: str) -> Verifier | None:
         """The verifier of the user's newest password; None: there is no such user, or this copy has no secrets."""

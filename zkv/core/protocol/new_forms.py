@@ -57,4 +57,16 @@ ROLES: Final = NewForm(11, "the role of a standby")
 # The last release cannot apply a log entry with such a block. See `shard.compressed_blocks`.
 COMPRESSED_BLOCKS: Final = NewForm(11, "compressed blocks in restores")
 
-NEW_FORMS: Final = (ROLES, DATA_DIRECTORIES, BACKUPS, BACKUP_PARTS, COMPRESSED_BLOCKS, NOTED_VALUES, SEARCH_WORDS)
+# The last release takes such a grant for no right. See `access.tenant_rights`.
+TENANT_RIGHTS: Final = NewForm(11, "rights on one tenant")
+
+NEW_FORMS: Final = (
+    TENANT_RIGHTS,
+    ROLES,
+    DATA_DIRECTORIES,
+    BACKUPS,
+    BACKUP_PARTS,
+    COMPRESSED_BLOCKS,
+    NOTED_VALUES,
+    SEARCH_WORDS,
+)

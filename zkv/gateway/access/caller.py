@@ -1,6 +1,7 @@
 """The client that sent a request, and what it may do."""
 
 from zkv.core.access.rules import CLUSTER, Right
+from zkv.core.access.tenant_rights import TenantRights, tenant_rights
 from zkv.errors import AccessDeniedError
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.logins import Login
@@ -24,6 +25,11 @@ class Caller:
     def is_admitted(self) -> bool:
         """Whether the client has logged in, or does not need to."""
         return self.access.is_admitted(self.login)
+
+    @property
+    def tenants(self) -> TenantRights:
+        """The client's rights on single tenants."""
+        return tenant_rights(self.access.rules, self.login.user if self.login is not None and self.is_admitted else "")
 
     def may(self, right: Right, *tables: str) -> bool:
         """Whether the client has the right on at least one of these tables. The name CLUSTER stands for all tables."""

@@ -48,7 +48,7 @@ from zkv.gateway.http.shared_result import SharedResult
 from zkv.gateway.http.tables_and_lists import current_map
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.replica_set import ReplicaSet
-from zkv.gateway.mongo.rights import Rights
+from zkv.gateway.mongo.rights import Rights, granted_databases, tenant_for
 from zkv.gateway.mongo.time_limits import Allowance, run_steps
 from zkv.gateway.queue_search import AppSearch, read_all_queues
 from zkv.gateway.redis.model.tables import DATABASES, TABLES
@@ -207,7 +207,7 @@ class Console:
         return _json({"sources": found, "queue_tables": queue_tables})
 
     async def collections(self, call: Call) -> Response:
-        """List the collections as `sources` lists tables. Those of a tenant need its `database` in the query."""
+        """List the collections as `sources` lists tables. A tenant's need a grant on it, or its `database`."""
         has_table = any(table.name == DOCUMENTS_TABLE for table in (await current_map(call.open_cluster())).tables)
         return _json({"sources": await self._collections(call) if has_table else []})
 
@@ -393,11 +393,17 @@ class Console:
     def _open_collection(self, call: Call, source: str) -> Documents:
         namespace = bytes_of(source).decode(errors="replace")
         assert isinstance(call.route.right, Right)
-        self._rights(call).require(call.route.right, Namespace(*split(namespace)))  # as each command
+        opened = Namespace(*split(namespace))
+        self._rights(call, opened.database).require(call.route.right, opened)  # as each command
         return Documents(MongoCommands(self._mongo, call.login, call.request.host), namespace)
 
-    def _rights(self, call: Call) -> Rights:
-        return Rights(Caller(self._access, call.login, host=call.request.host, command=call.route.name), Right.READ)
+    def _caller(self, call: Call) -> Caller:
+        return Caller(self._access, call.login, host=call.request.host, command=call.route.name)
+
+    def _rights(self, call: Call, database: str = "") -> Rights:
+        """With a `database`, a right on its tenant counts. Only a MongoDB command then checks the tenant's ID."""
+        caller = self._caller(call)
+        return Rights(caller, Right.READ, tenant=tenant_for(caller, database))
 
     async def _collections(self, call: Call) -> list[Shown]:
         """List the collections that the user may read.
@@ -408,10 +414,11 @@ class Console:
         found: list[Shown] = []
         listed = await commands("admin", {"listDatabases": 1, "nameOnly": True, "tenants": False})
         databases = [one["name"] for one in listed["databases"]]
+        databases += await run_async(self._client.ask, granted_databases(self._caller(call)))
         named = stored_database(bytes_of(call.query.get("database", "")).decode(errors="replace"))
         if tenant_of(named) is not None and rights.may_some(Right.READ, named):
             databases.insert(0, named)
-        for database in databases:
+        for database in dict.fromkeys(databases):
             for one in (await commands(database, {"listCollections": 1}))["cursor"]["firstBatch"]:
                 namespace = Namespace(database, one["name"])
                 is_plain = one["type"] == "collection" and not one["options"].get("capped")

@@ -14,7 +14,6 @@ from zkv.client.documents.blocking import new_store
 from zkv.client.runners import start
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import ServerLogin
-from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.seen_time import SeenTime
 from zkv.core.formats import tenant_spellings, tenants
 from zkv.documents.errors import Code, DocumentError
@@ -51,7 +50,7 @@ from zkv.gateway.mongo.operation_time import ReplyTimes
 from zkv.gateway.mongo.owners_and_user_shares import Killed, Owner, Selection, memory_shares, owner_of
 from zkv.gateway.mongo.read_concern import no_snapshot, wants_snapshot
 from zkv.gateway.mongo.replica_set import ReplicaSet
-from zkv.gateway.mongo.rights import Opened, Rights
+from zkv.gateway.mongo.rights import GrantedTenant, Opened, Rights, tenant_for
 from zkv.gateway.mongo.snapshots import KeptSnapshot, Snapshots
 from zkv.gateway.mongo.suspended_process import Stalls
 from zkv.gateway.mongo.temporary_files import TemporaryFiles
@@ -252,11 +251,11 @@ class Call:
         self.written: Sequence[Mapping[str, Any]] = ()
         if type(database := request.body.get("$db")) is str and "~" in database:
             request.body["$db"] = tenant_spellings.stored_database(database)
+        self._tenant = None  # a command and its cursor stay with one id
+        if type(database) is str and tenants.SEPARATOR in database:
+            self._tenant = tenant_for(self.caller, request.body["$db"])
         self.rights = self._admit() if gateway.access.has_users else None
         check_request(declared, request)
-        database = self.command["$db"]
-        named = tenants.tenant_of(database) if tenants.SEPARATOR in database else None
-        self._tenant = None if named is None else Tenant(*named)  # a command and its cursor stay with one id
         given = self.command.get("lsid")
         self.session = b"" if given is None else session_bytes(given)
         # For getMore, the field is the time to wait for events.
@@ -274,7 +273,7 @@ class Call:
             raise DocumentError(f"Command {self.name} requires authentication", Code.Unauthorized)
         if declared.on_cluster is not None:
             caller.require(declared.on_cluster, CLUSTER)
-        return Rights(caller, declared.on_data)
+        return Rights(caller, declared.on_data, tenant=self._tenant)
 
     def share_rights(self, opened: Opened) -> None:
         """Make the command require all rights in `opened`, which earlier commands of its transaction have used.
@@ -282,7 +281,7 @@ class Call:
         The rights that this command uses are added to `opened`. Raises AccessDeniedError.
         """
         if self.rights is not None:
-            self.rights = Rights(self.caller, self.declared.on_data, opened)
+            self.rights = Rights(self.caller, self.declared.on_data, opened, self._tenant)
         self.confirm()
 
     def require_cluster(self) -> None:
@@ -388,6 +387,13 @@ class Call:
         if self.command.get("bypassEmptyTsReplacement"):
             store = store.keeping_timestamps()
         return store.with_collation(self.document("collation")) if self.command.get("collation") else store
+
+    def store_for(self, database: str) -> DocumentStore:
+        """Return `store` for reads of any database, where a right on one tenant counts too."""
+        tenant = tenant_for(self.caller, database)
+        if self.rights is None or not isinstance(tenant, GrantedTenant) or database == self.database:
+            return self.store
+        return self.store.acting_for(Rights(self.caller, Right.READ, self.rights.opened, tenant)).in_tenant(tenant)
 
     @property
     def database(self) -> str:

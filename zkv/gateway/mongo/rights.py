@@ -2,7 +2,7 @@
 
 A grant can name the whole table `documents`, one collection as in `documents.shop.people`, or a database as in
 `documents.shop.*`. The name of a database has no dot, so these names are never ambiguous. The database of a tenant
-needs a grant on all of its app's database, as it does at the nodes.
+needs a grant on all of its app's database, as it does at the nodes, or for a read one on that tenant (rule 123).
 """
 
 from functools import lru_cache
@@ -10,6 +10,10 @@ from typing import Final
 
 from zkv.core.access.changes import find_user, grants_of
 from zkv.core.access.rules import CLUSTER, AccessRules, Right
+from zkv.core.apps.tenants.grants import present_tenants
+from zkv.core.apps.tenants.tenant import Found, Tenant
+from zkv.core.client.steps import Steps
+from zkv.core.client.transactions.reads import ReadValue
 from zkv.core.formats import tenants
 from zkv.documents.store.catalogue.access_rights import ALL, ALL_DOCUMENTS, Authority
 from zkv.documents.store.catalogue.name_rules import check_name, is_temporary
@@ -18,8 +22,47 @@ from zkv.documents.store.layout.keys import TABLE
 from zkv.errors import AccessDeniedError
 from zkv.gateway.access.caller import Caller
 
-Opened = dict[Namespace, Right]
 _RANKS: Final = {right: rank for rank, right in enumerate(Right)}
+
+
+class GrantedTenant(Tenant):
+    """A use of a tenant's name that admits only the `ids` for which the user has grants."""
+
+    __slots__ = ("ids",)
+
+    def __init__(self, app: str, name: str, ids: frozenset[str]) -> None:
+        super().__init__(app, name)
+        self.ids = ids
+
+    def admits(self, id: str) -> bool:
+        """See `Tenant`."""
+        return id in self.ids and super().admits(id)
+
+    def found_in(self, row: ReadValue) -> Found:
+        """See `Tenant`. Raises AccessDeniedError unless the row has one of the `ids`."""
+        if row.value is None or tenants.decode_record(row.value).id not in self.ids:
+            what = f"the right on the tenant {self.name!r} of app {self.app} has ended with its drop or restore"
+            raise AccessDeniedError(what, advice="an administrator can grant it again", effect="none")
+        return super().found_in(row)
+
+
+Opened = dict[Namespace | GrantedTenant, Right]
+
+
+def tenant_for(caller: Caller, database: str) -> Tenant | None:
+    """Return the tenant to which the store must keep a command on this database, or None if it names none."""
+    named = tenants.tenant_of(database)
+    if named is None:
+        return None
+    ids = caller.tenants.ids_of(*named)
+    needs_grant = ids and not caller.may(Right.READ, *_names(Namespace(database, ALL)))
+    return GrantedTenant(*named, ids) if needs_grant else Tenant(*named)
+
+
+def granted_databases(caller: Caller) -> Steps[list[str]]:
+    """Return the databases of the existing tenants that the caller's grants name, in their order."""
+    found = yield from present_tenants(caller.tenants.grants)
+    return sorted({one.database for one in found.values() if one.id in caller.tenants.ids_of(one.app, one.name)})
 
 
 class Rights(Authority):
@@ -28,11 +71,16 @@ class Rights(Authority):
     `least` is the minimum right on everything that the command opens. `opened` has the right that it has used on each
     namespace. The commands of a transaction share that dict. `confirm` checks all of them again whenever the access
     rules have changed, so a revoked right also ends work in progress.
+
+    A grant on one tenant counts only for `tenant`, the result of `tenant_for` to which the command's store keeps.
     """
 
-    __slots__ = ("_caller", "_confirmed", "_reads_cluster", "least", "opened")
+    __slots__ = ("_caller", "_confirmed", "_reads_cluster", "_tenant", "least", "opened")
 
-    def __init__(self, caller: Caller, least: Right, opened: Opened | None = None) -> None:
+    def __init__(
+        self, caller: Caller, least: Right, opened: Opened | None = None, tenant: Tenant | None = None
+    ) -> None:
+        self._tenant = tenant if isinstance(tenant, GrantedTenant) else None
         self.least = least
         self.opened: Opened = {} if opened is None else opened
         self._caller = caller
@@ -41,7 +89,16 @@ class Rights(Authority):
 
     def may(self, right: Right, namespace: Namespace) -> bool:
         """Return whether the user has the right on the namespace."""
-        return self._caller.may(right, *_names(namespace))
+        return self._caller.may(right, *_names(namespace)) or self._granted(right, namespace) is not None
+
+    def _granted(self, right: Right, namespace: Namespace) -> GrantedTenant | None:
+        tenant = self._tenant
+        if tenant is None or right is not Right.READ or namespace.database != tenant.database:
+            return None
+        return tenant if self._has_grants(tenant) else None
+
+    def _has_grants(self, tenant: GrantedTenant) -> bool:
+        return ({tenant.id} if tenant.id else tenant.ids) <= self._caller.tenants.ids_of(tenant.app, tenant.name)
 
     def may_some(self, right: Right, database: str = ALL) -> bool:
         """Return whether the user has the right on at least a part of the database, or of any database."""
@@ -49,6 +106,8 @@ class Rights(Authority):
             return True
         if tenants.tenant_of(database) is not None:
             return self.may(right, Namespace(database, ALL))
+        if database == ALL and right is Right.READ and self._caller.tenants.grants:
+            return True
         login, policy = self._caller.login, self._caller.access.rules.policy
         user = find_user(policy, login.user) if login is not None and self._caller.is_admitted else None
         grants = [grant for role in (user.roles if user is not None else ()) for grant in grants_of(policy, role)]
@@ -66,8 +125,10 @@ class Rights(Authority):
         if known is not None and _RANKS[known] >= _RANKS[right]:
             self.confirm()
             return
-        self._caller.require(right, *(_names(namespace) if namespace is ALL_DOCUMENTS else _checked_names(namespace)))
-        self.opened[namespace] = right
+        names = _names(namespace) if namespace is ALL_DOCUMENTS else _checked_names(namespace)
+        if (tenant := self._granted(right, namespace)) is None:
+            self._caller.require(right, *names)
+        self.opened[tenant or namespace] = right
 
     def require_only(self, right: Right, namespace: Namespace) -> None:
         """Raise AccessDeniedError unless the user has the right. `least` does not apply, and nothing is remembered.
@@ -95,8 +156,11 @@ class Rights(Authority):
             raise AccessDeniedError("the login has ended while the command ran")
         if self._reads_cluster and not self._caller.may(Right.READ, CLUSTER):
             self.require_cluster()
-        for namespace, right in self.opened.items():
-            if not self.may(right, namespace):
+        for used, right in self.opened.items():
+            if isinstance(used, GrantedTenant) and self._has_grants(used):
+                continue
+            namespace = Namespace(used.database, ALL) if isinstance(used, GrantedTenant) else used
+            if not self._caller.may(right, *_names(namespace)):
                 self._caller.require(right, *_names(namespace))
         self._confirmed = access.rules
 

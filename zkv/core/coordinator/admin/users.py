@@ -16,8 +16,9 @@ from zkv.core.access.changes import (
     remove_grant,
     remove_user,
 )
-from zkv.core.access.rules import AccessPolicy, AnyUser, Grant, Rate, TwoPasswords, User
+from zkv.core.access.rules import AccessPolicy, AnyUser, Grant, Rate, Right, TwoPasswords, User
 from zkv.core.access.scram import Verifier
+from zkv.core.access.tenant_rights import tenant_grant_in
 from zkv.core.coordinator.admin.pending import AdminReply, PendingRequest, PendingRequests
 from zkv.core.coordinator.state.changeset import Changeset
 from zkv.core.coordinator.state.state import CoordinatorState
@@ -31,6 +32,7 @@ from zkv.core.protocol.access_messages import (
     RetirePassword,
 )
 from zkv.core.protocol.messages import AdminError, AdminOk
+from zkv.core.protocol.new_forms import FINISH_ADVICE, TENANT_RIGHTS
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN
 
@@ -100,6 +102,8 @@ class UserRequests(PendingRequests[PolicyChange]):
             return _password_reject_reason(find_user(policy, request.name), request)
         if isinstance(request, LimitUser):
             return "" if find_user(policy, request.name) else f"there is no user {request.name}"
+        if isinstance(request, ChangeGrant):
+            return _grant_reject_reason(request, self._state.map.finished)
         if not isinstance(request, PutUser):
             return ""
         user = find_user(policy, request.name)
@@ -130,6 +134,16 @@ def _with_limit(user: AnyUser, request: LimitUser) -> AnyUser:
     requests = user.rate.requests_per_s if request.requests_per_s is None else request.requests_per_s
     size = user.rate.bytes_per_s if request.bytes_per_s is None else request.bytes_per_s
     return changed_user(user, rate=Rate(requests, size))
+
+
+def _grant_reject_reason(request: ChangeGrant, finished: int) -> str:
+    if not request.is_granted or tenant_grant_in(request.tables) is None:
+        return ""
+    if request.right is not Right.READ:
+        return "a right on one tenant can only be `read`"
+    return (
+        "" if TENANT_RIGHTS.is_allowed(finished) else f"{TENANT_RIGHTS.text} need a finished upgrade: {FINISH_ADVICE}"
+    )
 
 
 def _password_reject_reason(user: AnyUser | None, request: AddPassword | RetirePassword) -> str:

@@ -5,4 +5,6 @@ and values. The key of a collection's row has only an id. `owner_leases` learns 
 `owner_service` at the leader of the catalogue's shard, which looks it up in a `catalogue_index`. That leader also
 applies `single_listings`. Its answer also says from which time on the kept changes belong to that database. That time
 is provable, because each rename between databases writes the row of its departure.
+
+The right to read one tenant takes the same way: `tenant_needs` leaves out the rows that it permits (rule 123).
 """

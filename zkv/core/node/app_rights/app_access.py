@@ -7,6 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from zkv.core.access.rules import AccessRules, Right
+from zkv.core.access.tenant_rights import Stored, tenant_rights
 from zkv.core.commit_times import is_partial
 from zkv.core.formats import apps
 from zkv.core.formats.collection_ids import ID_BYTES
@@ -17,6 +18,7 @@ from zkv.core.node.app_rights.owner_service import OwnerService
 from zkv.core.node.app_rights.request_needs import needs_of
 from zkv.core.node.app_rights.row_needs import Forbidden, RowNeeds
 from zkv.core.node.app_rights.single_listings import SingleListings
+from zkv.core.node.app_rights.tenant_needs import TenantNeeds, shown_page
 from zkv.core.node.pending_requests import peer_address
 from zkv.core.node.refusals import Refusal, reject_reason
 from zkv.core.node.request_service import RequestService
@@ -60,6 +62,10 @@ _UNKNOWN_MOVES: Final = Refusal(Reason.UNAVAILABLE, "the catalogue's leader has 
 _Owners = list[tuple[Right, tuple[str, ...]]]  # each right is needed on all of its databases
 
 
+class _NewLeader(Exception):
+    """The leader may not have applied all acknowledged writes yet."""
+
+
 class AppAccess:
     """The rights on databases at one node. A request never waits here: its client repeats it when an owner is unknown.
 
@@ -101,9 +107,25 @@ class AppAccess:
         try:
             if isinstance(group, AtomicGroup) and group.is_part and not self._knows_other_shards(group):
                 return _UNKNOWN_TABLE
-            return self._admitted_rows(rules, user, group, needs_of(group, stored))
+            needs = _needs(rules, user, group, stored, partial(self._served_value, group))
+            return self._admitted_rows(rules, user, group, needs)
+        except _NewLeader:
+            return _NEW_LEADER
         except Forbidden as error:
             return _denial(user, str(error), right_for(group), apps.TABLE)
+
+    def _served_value(self, group: Group, key: bytes) -> bytes | None:
+        """Read a row as the request would: see `Stored`. The node that gets a forwarded request checks it again."""
+        if isinstance(group, PinnedRequest):
+            return self._requests.read_views.value_of(group, key)
+        hosted = self._host.hosted.get(group.shard)
+        if hosted is None or hosted.machine is None or not hosted.machine.descriptor.owns(key):
+            return None
+        is_leader = hosted.replica.role is Role.LEADER
+        if is_leader and not hosted.replica.is_current:
+            raise _NewLeader
+        is_served = is_leader or (isinstance(group, ReadGroup | ScanGroup) and group.any_replica)
+        return value_in(hosted.machine, key) if is_served else None
 
     def _knows_other_shards(self, group: AtomicGroup) -> bool:
         """Whether the parts name only shards that will answer. Other locks and commit records would stay forever."""
@@ -145,13 +167,15 @@ class AppAccess:
             return replace(group, budget_ms=min(group.budget_ms, UNLISTED_BUDGET_MS))
         return group
 
-    def refusal_of_page(self, machine: ShardStateMachine, group: ReadChanges, page: Changes) -> Refusal | None:
-        """For a request that `admitted` has just passed: why its user may not get these changes.
+    def admitted_page(
+        self, rules: AccessRules, user: str, machine: ShardStateMachine, group: ReadChanges, page: Changes
+    ) -> Changes | Refusal:
+        """For a request that `admitted` has just passed: the changes that its user gets, or why it gets none.
 
         A change counts as one of another database unless its time is after the last move of its collection.
         """
         times = [time for time, _ in page.times] if isinstance(page, TimedChanges) else [0] * len(page.changes)
-        for _, prefix in sorted(needs_of(group, _no_value).collections):
+        for _, prefix in sorted(_needs(rules, user, group, _no_value, partial(self._served_value, group)).collections):
             collection = prefix[:ID_BYTES]
             moved_at = self._known.moved_at(collection)
             if moved_at is None:
@@ -161,7 +185,9 @@ class AppAccess:
                 return _MOVED
             if _precedes_proofs(machine.history, page, collection):
                 return _MOVED
-        return None
+        if not rules.tenant_patterns(user):
+            return page
+        return shown_page(group, page, tenant_rights(rules, user), partial(rules.permits_database, user, Right.READ))
 
     def _leased_owners(self, user: str, group: Group, needs: RowNeeds) -> tuple[_Owners, bool]:
         """Return the owners of the collections, and whether any is unknown. An unlisted id without rows has no item."""
@@ -228,6 +254,13 @@ class AppAccess:
             return
         messages = self._host.effects.messages.setdefault(peer_address(self._follower.map, node), [])
         messages.append(message)
+
+
+def _needs(rules: AccessRules, user: str, group: Group, stored: Callable[[bytes], bytes], served: Stored) -> RowNeeds:
+    if not rules.tenant_patterns(user):
+        return needs_of(group, RowNeeds(stored))
+    has_databases = rules.permits_some_database(user, Right.READ)
+    return needs_of(group, TenantNeeds(stored, tenant_rights(rules, user), served, has_databases=has_databases))
 
 
 def _refusal_by_owners(rules: AccessRules, user: str, found: _Owners) -> Refusal | None:

@@ -104,6 +104,10 @@ class RowNeeds:
             raise Forbidden("use keys outside its databases")
         return found[0]
 
+    def changes(self, prefix: bytes) -> None:
+        """Add the changes of the keys that begin with `prefix`."""
+        self.prefix(Right.READ, prefix)
+
     def range(self, start: bytes, end: bytes) -> None:
         """Add the keys [start, end), which are read. An `end` of b"" means no end."""
         kind = _IN_BUCKET.match(start)

@@ -54,7 +54,7 @@ Hosted = LocalReplica[ShardStateMachine]
 class ChangeReads:
     """Serves the changefeed reads of one node, and keeps those that wait for a change.
 
-    Shards without a changefeed cost nothing here. The node sets `refusal_of_page`, because a user's right depends
+    Shards without a changefeed cost nothing here. The node sets `admitted_page`, because a user's right depends
     on the times of the changes, and can end while a read waits.
     """
 
@@ -78,7 +78,8 @@ class ChangeReads:
         self.waiting: dict[ShardId, WaitingReads] = {}
         self._check_at_ms = 0
         self.ahead_until_ms: dict[ShardId, int] = {}
-        self.refusal_of_page: Callable[[ReplyRoute, ReadChanges, Changes], refusals.Refusal | None] = lambda *_: None
+        self.admitted_page: Callable[[ReplyRoute, ReadChanges, Changes], Changes | refusals.Refusal]
+        self.admitted_page = lambda route, group, page: page
 
     def next_ms(self) -> int:
         """When `run` must be called next, if no message arrives before."""
@@ -287,10 +288,10 @@ class ChangeReads:
         return reply is not None
 
     def _reply_if_permitted(self, route: ReplyRoute, group: ReadChanges, reply: Changes | Rejected) -> None:
-        if isinstance(reply, Changes) and group.position and (refusal := self.refusal_of_page(route, group, reply)):
-            reason, detail, retry_ms = refusal
-            reply = Rejected(group.id, reason, EFFECT_NONE, detail, retry_ms=retry_ms)
-        self._reply(route, reply)
+        shown = self.admitted_page(route, group, reply) if isinstance(reply, Changes) and group.position else reply
+        if isinstance(shown, refusals.Refusal):
+            shown = Rejected(group.id, shown.reason, EFFECT_NONE, shown.detail, retry_ms=shown.retry_ms)
+        self._reply(route, shown)
 
     def _use_index(self, machine: ShardStateMachine, read: WaitingRead) -> None:
         """Let the shard have an index. A read that it cannot serve yet extends it, which costs as much as its page."""

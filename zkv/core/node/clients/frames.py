@@ -65,7 +65,7 @@ class ClientFrames:
         self._peer_clocks = peer_clocks
         self._owners = pending.owners.known
         self._backlogged = service.queued.backlogged = backlogged
-        service.reads.changefeeds.refusal_of_page = self._refusal_of_page
+        service.reads.changefeeds.admitted_page = self._admitted_page
 
     def submit(self, frame: RequestFrame, origin: bytes, cluster: int) -> None:
         """Handle a frame of a client that needs no login."""
@@ -215,9 +215,9 @@ class ClientFrames:
             else:
                 self._submit(admitted, route, forward=forward)
 
-    def _refusal_of_page(self, route: ReplyRoute, group: ReadChanges, page: Changes) -> Refusal | None:
+    def _admitted_page(self, route: ReplyRoute, group: ReadChanges, page: Changes) -> Changes | Refusal:
         user = self._pending.owners.of(route).user
-        return self._access.refusal_of_page(user, group, page, route.origin) if user else None
+        return self._access.admitted_page(user, group, page, route.origin) if user else page
 
     def _note_times(self, frame: RequestFrame, route: tuple[NodeId, bytes]) -> bool:
         """Return whether the node has reached the time that the client has received."""

@@ -8,6 +8,7 @@ import msgspec
 
 from zkv.core.access.changes import without_rates
 from zkv.core.access.rules import CLUSTER, AccessPolicy, Right
+from zkv.core.access.tenant_rights import tenant_rights
 from zkv.core.formats.documents import DOCUMENTS, RIGHTS_PROBE
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.app_rights.app_access import AppAccess
@@ -126,7 +127,10 @@ class UserAccess:
         if self.clients.rules.permits(user, right, table.name):
             return group
         rules = self.clients.rules
-        if table.name == DOCUMENTS and table.delimiter == b"/" and rules.permits_some_database(user, right):
+        has_part = rules.permits_some_database(user, right) or (
+            right is Right.READ and tenant_rights(rules, user).grants
+        )
+        if table.name == DOCUMENTS and table.delimiter == b"/" and has_part:
             result = self._apps.admitted(rules, user, group, table.table)
         else:
             result = Refusal(Reason.ACCESS_DENIED, no_right(user, right, table.name))
@@ -135,8 +139,8 @@ class UserAccess:
             self.clients.record(refused_event(origin, user, right, table.name))
         return result
 
-    def refusal_of_page(self, user: str, group: ReadChanges, page: Changes, origin: bytes) -> Refusal | None:
-        """Return why the user may not get these changes. The request can have waited for longer than its right."""
+    def admitted_page(self, user: str, group: ReadChanges, page: Changes, origin: bytes) -> Changes | Refusal:
+        """Return the changes that the user gets, or why it gets none. The request can have outlasted its right."""
         admitted = self.admitted(user, group, origin)
         if isinstance(admitted, Refusal):
             return admitted
@@ -145,8 +149,8 @@ class UserAccess:
         assert hosted.machine is not None
         table = shard_map.tables[hosted.machine.descriptor.table]
         if self.clients.rules.permits(user, right_for(group), table.name):
-            return None
-        return self._apps.refusal_of_page(hosted.machine, group, page)
+            return page
+        return self._apps.admitted_page(self.clients.rules, user, hosted.machine, group, page)
 
     def masked_table(self, user: str) -> TableId | None:
         """The table `documents`, unless the user may read all of it. See `ReadViews.masked_table`."""

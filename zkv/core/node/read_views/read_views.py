@@ -35,6 +35,7 @@ from zkv.core.shard.read_views.messages import (
     PinChangesAndClock,
     PinnedGroup,
     PinnedRequest,
+    ReadPinned,
     RenewSnapshot,
     ResumeWrites,
     ScanPinned,
@@ -140,6 +141,14 @@ class ReadViews:
                 return found is not None
             start = found[0].resume
         return False
+
+    def value_of(self, group: PinnedRequest, key: bytes) -> bytes | None:
+        """Return a row's value in the pin that the request names, or b"". None: this node has no such rows."""
+        pin = self._pins.get((group.snapshot, group.shard))
+        if pin is None or not pin.is_valid:
+            return None
+        found = pin.shard.read_directly(ReadPinned(0, group.shard, 0, 0, 0, self._me, (key,)))
+        return None if found is None else b"".join([one for _, _, one in found[0].rows if isinstance(one, bytes)])
 
     def next_ms(self) -> int:
         """When `run` must be called next."""

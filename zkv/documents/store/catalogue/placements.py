@@ -81,7 +81,10 @@ class Stored(NamedTuple):
 def read_stored(namespace: Namespace) -> Steps[Stored]:
     """Read the rows of a name. The database of `namespace` is the app."""
     keys = [record_key(*namespace), name_key(*namespace)]
-    rows = yield from read_rows(keys)
+    try:
+        rows = yield from read_rows(keys)
+    except AccessDeniedError:  # a right on one tenant shows the shared row only while it is absent
+        return Stored(namespace, (yield from read_row(keys[0])), Row(0, b""))
     return Stored(namespace, rows[keys[0]], rows[keys[1]])
 
 

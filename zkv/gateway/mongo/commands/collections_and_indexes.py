@@ -37,6 +37,7 @@ from zkv.gateway.mongo.command_table import Needs
 from zkv.gateway.mongo.create_options import same_options, without_unknown_options
 from zkv.gateway.mongo.handlers import command
 from zkv.gateway.mongo.raw_replies import cursor_reply
+from zkv.gateway.mongo.rights import granted_databases
 
 _OPTIONS: Final[Fields] = {
     "validator": DOCUMENT,
@@ -163,7 +164,10 @@ async def _matching(call: Call, found: list[dict[str, Any]]) -> list[dict[str, A
 )
 async def list_databases(call: Call) -> Reply:
     """The databases with collections that the user may read, and their sizes. `tenants: false` leaves out tenants."""
-    names = await call.run(call.store.list_databases(with_tenants=bool(call.command.get("tenants", True))))
+    with_tenants = bool(call.command.get("tenants", True))
+    names = await call.run(call.store.list_databases(with_tenants=with_tenants))
+    if with_tenants and call.caller.tenants.grants:
+        names = sorted({*names, *map(shown, await call.run(granted_databases(call.caller)))})
     databases: list[dict[str, Any]] = [{"name": name} for name in names]
     if not call.command.get("nameOnly"):
         for one in databases:
@@ -254,11 +258,11 @@ async def _estimated_size(call: Call, database: str) -> int | None:
 
 
 async def _database_stats(call: Call, database: str) -> dict[str, Any]:
-    listed = await call.run(call.store.list_collections(database))
+    store = call.store_for(database)
+    listed = await call.run(store.list_collections(database))
     collections = [one for one in listed if one["type"] != "view"]
     found = [
-        await call.run(call.store.collection_stats(Namespace(database, collection["name"])))
-        for collection in collections
+        await call.run(store.collection_stats(Namespace(database, collection["name"]))) for collection in collections
     ]
     objects, size = sum(one["count"] for one in found), sum(one["size"] for one in found)
     return {

@@ -51,6 +51,10 @@ class Restarted:
             assert time.monotonic() < end, f"children {self.pids()}, log {self.lines}"
             time.sleep(0.01)
 
+    def has_no_process(self) -> bool:
+        """Whether all processes have closed the stderr that they share. An orphan's pid can stay, as a zombie."""
+        return not self._reader.is_alive()
+
     def stop(self, number: signal.Signals) -> int:
         self.process.send_signal(number)
         return self.process.wait(WITHIN_S)
@@ -121,6 +125,14 @@ def test_signal_stops_child_before_restarter(
     assert running.stop(number) == 0
     assert output.read_text() == "bye"
     assert [pid for pid in running.pids() if is_running(pid)] == []
+
+
+@pytest.mark.parametrize("then", ["signal.pause()", "os.kill(os.getpid(), signal.SIGSTOP)"], ids=["running", "paused"])
+def test_child_ends_with_a_killed_restarter(then: str, restart: Callable[[str], Restarted]) -> None:
+    running = restart(f"signal.signal(signal.SIGTERM, signal.SIG_IGN); os.write(2, b'ready\\n'); {then}")
+    running.wait_until(lambda: running.lines == ["ready\n"])
+    running.stop(signal.SIGKILL)
+    running.wait_until(running.has_no_process)
 
 
 def test_signal_ends_pause(tmp_path: Path) -> None:

@@ -4,19 +4,22 @@ After a crash, the restarter starts the process again. The pause doubles with ea
 a final exit status (`zkv.exit_codes`) is not restarted: an operator must act first, for example after a failed
 flush (rule 4). The restarter then runs on until it is stopped, so that a supervisor does not stop the other processes.
 SIGTERM and SIGINT reach the process as SIGTERM, and SIGUSR1 reaches it as SIGKILL. The restarter then ends after the
-process. SIGHUP is passed on.
+process. SIGHUP is passed on. If the restarter is killed, the process is killed too.
 
 `--until-killed` is for the nodes of `zkv up`, whose users try out failures: SIGKILL and SIGTERM are final, too, and
 the restarter ends at a final status.
 """
 
 import logging
+import os
 import select
 import signal
 import socket
 import subprocess
 import sys
 import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from types import FrameType
 
 from zkv import exit_codes
@@ -29,6 +32,8 @@ STABLE_S = 10.0  # after this running time, the next pause is the shortest one
 FIRST_START_ONLY = ("--new-cluster",)
 UNTIL_KILLED = "--until-killed"
 KILL_CHILD = signal.SIGUSR1
+# Reads a pid, and kills that process at the end of its input. It ignores the signals that a whole group can get.
+_GUARD = "trap '' HUP INT QUIT TERM USR1; read -r pid && { read -r rest; kill -KILL $pid; }"
 
 log = logging.getLogger(__name__)
 
@@ -94,15 +99,17 @@ class Restarter:
         being replaced. Raises FileNotFoundError if the command is missing at the first start.
         """
         is_first = self._child is None
-        try:
-            self._child = subprocess.Popen(self._command)
-        except OSError as error:
-            if is_first and isinstance(error, FileNotFoundError):
-                raise
-            return exit_codes.Exit.FAILED, f"cannot be started: {error.strerror}"
-        if self._stopping:  # the signal arrived before the child existed
-            self._child.send_signal(self._end_signal)
-        status = self._child.wait()
+        with ExitStack() as stack:
+            try:
+                register = stack.enter_context(_guard())
+                self._child = subprocess.Popen(self._command, preexec_fn=register)
+            except OSError as error:
+                if is_first and isinstance(error, FileNotFoundError):
+                    raise
+                return exit_codes.Exit.FAILED, f"cannot be started: {error.strerror}"
+            if self._stopping:  # the signal arrived before the child existed
+                self._child.send_signal(self._end_signal)
+            status = self._child.wait()
         return status, outcome_of(status)
 
     def _pause(self, seconds: float | None) -> None:
@@ -124,6 +131,22 @@ class Restarter:
         if number == KILL_CHILD:
             self._end_signal = signal.SIGKILL
         self._pass_on(self._end_signal, frame)
+
+
+@contextmanager
+def _guard() -> Iterator[Callable[[], object]]:
+    """Yield a function for a new child to call before it executes its command.
+
+    If this process ends within the block, even by SIGKILL, a shell kills that child. Unlike a pipe that the child would
+    watch, this works for any command, and for one that is paused. Unlike `prctl`, it also works on macOS.
+    """
+    with subprocess.Popen(["/bin/sh", "-c", _GUARD], stdin=subprocess.PIPE) as shell:
+        assert shell.stdin is not None
+        pipe = shell.stdin.fileno()
+        try:
+            yield lambda: os.write(pipe, b"%d\n" % os.getpid())
+        finally:
+            shell.kill()  # the child has ended, and another process can get its pid
 
 
 def outcome_of(status: int) -> str:

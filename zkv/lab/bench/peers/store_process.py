@@ -17,6 +17,7 @@ from zkv.lab.bench.peers.result import PeerResult
 from zkv.lab.bench.plan import Plan
 from zkv.lab.bench.resource_usage import cpu_s_of
 from zkv.lab.bench.worker import drive
+from zkv.local.process_reaper import ProcessReaper
 from zkv.testing.ports import ClaimedPorts
 
 _START_S: Final = 30.0
@@ -31,10 +32,11 @@ class PeerTask(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StoreProcesses:
-    """The processes of one store and their directory."""
+    """The processes of one store and their directory. Both end with this process, even if it is killed."""
 
     def __init__(self, name: str, ports: int) -> None:
         self.folder = Path(tempfile.mkdtemp(prefix=f"zkv-peers-{name}-"))
+        self._reaper = ProcessReaper(self.folder)
         self._claimed = ClaimedPorts(ports)
         self.ports = list(self._claimed.ports)
         self._started: list[subprocess.Popen[bytes]] = []
@@ -43,8 +45,11 @@ class StoreProcesses:
         """Start a process with its output in a log file in `folder`. Does not wait until it is ready."""
         log = (self.folder / f"{len(self._started)}.log").open("wb")
         with log:
-            self._started.append(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, user=user))
-        return self._started[-1]
+            process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, user=user, process_group=self._reaper.group
+            )
+        self._started.append(process)
+        return process
 
     def wait(self, condition: Callable[[], bool]) -> None:
         """Return when the condition holds. Raises Unavailable if a process exits, or after a timeout."""
@@ -67,6 +72,7 @@ class StoreProcesses:
         for process in self._started:
             process.kill()
             process.wait()
+        self._reaper.dismiss()
         self._claimed.release()
         shutil.rmtree(self.folder, ignore_errors=True)
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from zkv.lab.chaos.event_log import FaultInterval
 from zkv.lab.chaos.history_stats import FINAL
 from zkv.lab.chaos.verdict import RunData, judge_run
 from zkv.lab.loads.kinds import REAL_LOADS
@@ -88,7 +89,7 @@ def test_history_with_one_planted_fault_fails(kept: Path, fault: str) -> None:
     calls = history(kept)
     place, changed = plant_fault(calls, fault)
     calls[place] = changed
-    verdict = judge_run(calls, RunData(5, 12.0, kept, {}, [], []), lambda call: 0)
+    verdict = judge_run(calls, RunData(5, 12.0, kept, {}, [FaultInterval("kill-leader", 0)], []), lambda call: 0)
     assert not verdict.passed
     assert verdict.lost == (fault == "lost element")
     assert (verdict.linearizable == "no") == (fault != "lost element")
@@ -123,7 +124,7 @@ def with_outcome(original: Call, **outcome: object) -> Call:
 
 @pytest.mark.release  # bin/chaos covers most of it
 def test_run_without_namespaces_uses_proxies(tmp_path: Path) -> None:
-    arguments = ("--for", "5s", "--seed", "2", "--no-namespaces", "--faults", "cut-leader,full-disk")
+    arguments = ("--for", "1ms", "--seed", "2", "--no-namespaces", "--faults", "cut-leader,full-disk")
     verdict = chaos(*arguments, "--keep", str(tmp_path / "kept"))
     assert verdict["passed"] is True
     assert verdict["skipped"] == {"full-disk": "--no-namespaces is set"}

@@ -29,6 +29,13 @@ def test_impossible_kinds_are_skipped_with_the_reason() -> None:
     assert len(skipped) == len(FAULTS) - len(kinds)
 
 
+def test_named_kinds_are_refused_if_none_is_possible() -> None:
+    absent = {Needs.PROCESSES: "not ours"}
+    with pytest.raises(InvalidRequest, match=r"kill-leader: not ours.*split-and-merge, garbage"):
+        select_kinds(("kill-leader",), {Needs.ADDRESS}, absent)
+    assert select_kinds(("kill-leader", "garbage"), {Needs.ADDRESS}, absent)[0] == ["garbage"]
+
+
 def test_unknown_kind_is_rejected_with_the_valid_ones() -> None:
     with pytest.raises(InvalidRequest, match=r"kill-unknown.*kill-node"):
         select_kinds(("kill-unknown", "kill-node"), set(Needs), {})

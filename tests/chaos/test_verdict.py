@@ -114,3 +114,8 @@ def test_incomplete_history_reports_no_violation() -> None:
 
 def test_run_without_writes_fails() -> None:
     assert judge([]).failures == ["nothing was written"]
+
+
+def test_run_without_a_fault_fails() -> None:
+    verdict = judge_run(clean(), RunData(7, 1.0, Path("kept"), {}, [], []), lambda call: 1)
+    assert (verdict.passed, verdict.failures) == (False, ["no fault was injected"])

@@ -81,8 +81,8 @@ def chaos(
 ) -> None:
     """Inject faults into a cluster and check its guarantees.
 
-    The exit code is 0 only if all checks pass. Starts a new cluster, unless --address names a running one. That cluster
-    gets two temporary tables.
+    The exit code is 0 only if a fault was injected and all checks pass. Starts a new cluster, unless --address names a
+    running one. That cluster gets two temporary tables.
 
     Example: zkv chaos --for 60s --faults kill-leader,cut-pair
     Example: zkv chaos --for 10m --gateways 2

@@ -141,7 +141,7 @@ class _Run:
             settings.seed,
             seconds,
             settings.folder,
-            self._skipped,
+            self._not_injected(),
             run_log.spans,
             self._failures,
             is_recorded,
@@ -157,6 +157,12 @@ class _Run:
             return msgspec.structs.replace(result, timeline="")
         timeline_plot.draw(calls, run_log.spans, began_ns, title, run_data.timeline)
         return result
+
+    def _not_injected(self) -> dict[str, str]:
+        """Return the reason for each kind of fault that was impossible, or was named and has had no turn."""
+        injected = {span.kind for span in self._run_log.spans}
+        late = [kind for kind in self._settings.kinds if kind not in injected]
+        return dict.fromkeys(late, "the run has ended before its turn") | self._skipped
 
     def _available_needs(self) -> tuple[set[Needs], dict[Needs, str]]:
         """Return what faults can use in this run, and the reason for each need that is not met."""
@@ -284,17 +290,16 @@ class _Run:
         return [*shard_map.coordinators, *shard_map.publishers, *(node.address for node in shard_map.nodes)]
 
     def _faults(self, context: FaultContext, client: zkv.Client) -> None:
+        """Inject faults until the time is over. The first is injected in any case, however late the cluster serves."""
         end = time.monotonic() + self._settings.seconds
         context.wait_until_healthy()
         context.sleep(*_QUIET_S)
-        for kind in fault_schedule.fault_sequence(self._kinds, self._rng) if self._kinds else ():
-            if time.monotonic() > end:
-                break
+        for kind in fault_schedule.fault_sequence(self._kinds, self._rng):
             self._shortcut_turns.read(client)
             context.run_fault(kind, INJECTORS[kind])
             context.sleep(*_QUIET_S)
-        while time.monotonic() < end:
-            context.sleep(0.5, 0.5)
+            if time.monotonic() > end:
+                break
         self._shortcut_turns.read(client)
 
     def _check_gateway_logs(self) -> None:

@@ -56,7 +56,7 @@ class RunVerdict(msgspec.Struct, frozen=True, kw_only=True):
 class RunData:
     """What the run has recorded beside the history.
 
-    `skipped` has the kinds of fault that were not possible, with the reasons. `is_recorded` says whether the history is
+    `skipped` has the kinds of fault that were left out, with the reasons. `is_recorded` says whether the history is
     complete; in an incomplete one, missing operations would look like violations. `applications` has the records of
     transfers, locks and rows with a TTL. `gateways` is the result of the loads of gateways and of tenants, or None if
     the run had none.
@@ -102,6 +102,7 @@ def judge_run(calls: Sequence[Call], ran: RunData, shard_of: Callable[[Call], in
     failures += [f"{lost} acknowledged writes were lost"] if lost else []
     failures += [f"{doubled} writes were applied twice"] if doubled else []
     failures += [f"{unread} keys have no final read"] if unread else []
+    failures += [] if ran.spans else ["no fault was injected"]
     failures += (
         []
         if any(history_stats.is_write(call) and history_stats.was_answered(call) for call in calls)

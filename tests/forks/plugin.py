@@ -22,7 +22,9 @@ from zkv.testing.cluster import Cluster
 WITH_INTERPRETERS = (
     "tests/bench/*",
     "tests/chaos/*",
+    "tests/cluster/test_distant_operations.py",
     "tests/cluster/test_process_faults.py",
+    "tests/cluster/test_proxied.py",
     "tests/cluster/test_security.py",
     "tests/cluster/test_smoke.py",
     "tests/cluster/test_surroundings.py",

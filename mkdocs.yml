@@ -46,6 +46,7 @@ nav:
       - guides/workers.md
       - guides/caching.md
       - guides/testing-programs.md
+      - guides/chaos.md
       - guides/shop.md
       - guides/tenants.md
       - guides/reports.md

@@ -4,6 +4,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from tests.chaos.datagrams import CUT, LINKS, NAMES
 from zkv.testing.links.network import CLIENTS
 from zkv.testing.links.proxy import SOCKETS
 from zkv.testing.links.proxy_network import Proxies
+from zkv.testing.ports import ClaimedPorts
 
 pytestmark = pytest.mark.timing
 
@@ -58,24 +60,26 @@ SHORT_S, LONG_S = "0.5", "20"
 
 
 @pytest.fixture
-def proxies(tmp_path: Path) -> Iterator[Proxies]:
-    network = Proxies(NAMES, tmp_path)
-    host, _, port = network.places["node1"].listen.rpartition(":")
-    echo = subprocess.Popen([sys.executable, "-c", ECHO, host, port], stdout=subprocess.PIPE)
-    try:
-        assert echo.stdout is not None
-        assert echo.stdout.readline() == b"ready\n"
+def proxies() -> Iterator[Proxies]:
+    with closing(Proxies()) as network:
         yield network
-    finally:
-        echo.kill()
-        echo.communicate()  # also closes its pipe
-        network.close()
+
+
+@pytest.fixture
+def address(proxies: Proxies, tmp_path: Path) -> Iterator[str]:
+    """The proxy's address of "node1", which echoes. The other processes have ports, so the proxy knows them."""
+    with ClaimedPorts(1) as claimed:
+        port = str(claimed.ports[0])
+        addresses = {name: proxies.forward(name, f"127.0.0.1:{port}", tmp_path / name) for name in NAMES}
+        with subprocess.Popen([sys.executable, "-c", ECHO, "127.0.0.1", port], stdout=subprocess.PIPE) as echo:
+            assert echo.stdout is not None
+            assert echo.stdout.readline() == b"ready\n"
+            yield addresses["node1"]
+            echo.kill()
 
 
 @pytest.mark.skipif(not SOCKETS.exists(), reason=f"no {SOCKETS}, which proxies need to identify processes")
-def test_proxies_delay_data_only_on_cut_links(proxies: Proxies, tmp_path: Path) -> None:
-    address = proxies.places["node1"].advertise
-
+def test_proxies_delay_data_only_on_cut_links(proxies: Proxies, address: str, tmp_path: Path) -> None:
     def reply_to(caller: str, timeout_s: str) -> str:
         host, _, port = address.rpartition(":")
         command = [sys.executable, "-c", CALL, host, port, timeout_s, str(tmp_path / caller)]
@@ -97,8 +101,8 @@ def test_proxies_delay_data_only_on_cut_links(proxies: Proxies, tmp_path: Path) 
 
 
 @pytest.mark.skipif(not SOCKETS.exists(), reason=f"no {SOCKETS}, which proxies need to identify processes")
-def test_delayed_data_arrives_after_the_link_is_restored(proxies: Proxies) -> None:
-    host, _, port = proxies.places["node1"].advertise.rpartition(":")
+def test_delayed_data_arrives_after_the_link_is_restored(proxies: Proxies, address: str) -> None:
+    host, _, port = address.rpartition(":")
     proxies.cut([(CLIENTS, "node1")])
     with socket.create_connection((host, int(port))) as connection:
         connection.sendall(b"held")

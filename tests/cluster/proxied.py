@@ -1,14 +1,14 @@
 """A real cluster whose connections all pass a proxy that gives them distance and bandwidth."""
 
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from zkv.core.client import admin
-from zkv.testing.cluster import Cluster, coordinator_names
+from zkv.testing.cluster import Cluster
 from zkv.testing.links.proxy import SOCKETS
 from zkv.testing.links.proxy_network import Proxies
 
@@ -17,16 +17,13 @@ from zkv.testing.links.proxy_network import Proxies
 def proxied_cluster(
     data: Path, nodes: int = 3, *, coordinators: int = 1, **options: Any
 ) -> Iterator[tuple[Cluster, Proxies]]:
-    """Start a cluster on fast links; `Proxies.shape` changes them. One more node can be added behind the proxy."""
+    """Start a cluster on fast links; `Proxies.shape` changes them."""
     if not SOCKETS.exists():
         pytest.skip(f"no {SOCKETS}, which proxies need to identify processes")
-    names = [*coordinator_names(coordinators), *(f"node{number}" for number in range(1, nodes + 2))]
-    with (
-        closing(Proxies(names, data)) as proxies,
-        Cluster(nodes, data, coordinators=coordinators, places=proxies.places, **options) as cluster,
-    ):
+    with Cluster(nodes, data, coordinators=coordinators, links=True, **options) as cluster:
+        assert cluster.proxies is not None
         with cluster.client(timeout_s=30) as client:
             client.ask(admin.set_gathering(is_on=False)).result()  # real hosts share no cores
-        yield cluster, proxies
+        yield cluster, cluster.proxies
         for name in cluster.running():
             cluster.kill(name)

@@ -17,8 +17,7 @@ pytestmark = pytest.mark.cluster
 
 def test_proxy_delays_throttles_and_counts(tmp_path: Path) -> None:
     with proxied_cluster(tmp_path, secure=True) as (cluster, proxies), cluster.client(timeout_s=30) as client:
-        place = proxies.places["coordinator"]
-        assert [*client.shard_map().publishers] == [place.advertise_publish]
+        assert [*client.shard_map().publishers] == [cluster.publish_address]
         proxies.shape(HostLink(100, 20), CLIENTS)
         began_s = time.monotonic()
         client.put("key", os.urandom(500_000))

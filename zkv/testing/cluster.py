@@ -1,4 +1,4 @@
-"""A real cluster of processes for tests, which can kill, pause and restart each of them."""
+"""A real cluster of processes for tests, which can kill, pause and restart each of them, and cut their links."""
 
 import atexit
 import os
@@ -11,7 +11,7 @@ import tempfile
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -24,13 +24,15 @@ from zkv.core.protocol.key_migration import SECURED_DISTANCE
 from zkv.core.shardmap.messages import NodeState
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.errors import NoSuchTable, StartError, Timeout, Unavailable
+from zkv.errors import InvalidRequest, NoSuchTable, StartError, Timeout, Unavailable
 from zkv.local.health import serves, unhealthy_reason
 from zkv.local.process_reaper import ProcessReaper
 from zkv.net.keys import ADMIN_FILE, NODE_FILE, PROCESS_KEYS, make_key_files
 from zkv.server.logs import LEVEL_VARIABLE
 from zkv.server.settings import without_settings
 from zkv.testing.gateway import Gateway, mongos_uri, replica_set_uri
+from zkv.testing.links.network import CLIENTS
+from zkv.testing.links.proxy_network import Proxies
 from zkv.testing.ports import ClaimedPorts
 
 COORDINATOR = "coordinator"  # the name of the first one; the others have a number appended
@@ -88,6 +90,7 @@ class Cluster:
     - `options`: extra command line arguments, by process name.
     - `places`: other addresses or directories, by process name, also for nodes that are added later.
     - `secure`: accept only clients with keys. The attribute `keys` is then the path of their key file.
+    - `links`: pass all connections through a proxy, so that `cut` and `heal` work. That needs Linux, but no root.
     """
 
     def __init__(
@@ -100,7 +103,11 @@ class Cluster:
         options: Mapping[str, list[str]] | None = None,
         places: Mapping[str, Place] | None = None,
         secure: bool = False,
+        links: bool = False,
     ) -> None:
+        if links and any(one.advertise or one.advertise_publish or one.join for one in (places or {}).values()):
+            raise StartError("links=True chooses the addresses of `advertise` and `join`", advice="leave them out")
+        self.proxies = Proxies() if links else None
         self._temporary = data is None
         self.data = Path(tempfile.mkdtemp(prefix="zkv-cluster-") if data is None else data).absolute()
         self.data.mkdir(parents=True, exist_ok=True)
@@ -133,6 +140,8 @@ class Cluster:
         atexit.register(self.stop)
         try:
             for name in self.names:
+                self._put_behind_proxy(name)
+            for name in self.names:
                 self._spawn(name)
             self._is_new = False
             for name in self.names:
@@ -146,12 +155,12 @@ class Cluster:
     @property
     def address(self) -> str:
         """HOST:PORT of the first coordinator."""
-        return self._address[COORDINATOR]
+        return self.address_of(COORDINATOR)
 
     @property
     def publish_address(self) -> str:
         """HOST:PORT at which the first coordinator broadcasts."""
-        return self._publish[COORDINATOR]
+        return self._places[COORDINATOR].advertise_publish or self._publish[COORDINATOR]
 
     @property
     def gateways(self) -> list[Gateway]:
@@ -193,8 +202,8 @@ class Cluster:
         return mongos_uri(self.gateways or [self.gateway()])
 
     def address_of(self, name: str) -> str:
-        """Return HOST:PORT at which a coordinator or node listens."""
-        return self._address[name]
+        """Return HOST:PORT at which a coordinator or node listens. With `links`, that is its port of the proxy."""
+        return self._address[name] if self.proxies is None else self._places[name].advertise
 
     def addresses(self) -> list[str]:
         """Return the addresses at which clients reach the coordinators and nodes. Gateways are not included."""
@@ -259,6 +268,22 @@ class Cluster:
         os.kill(self.pid(name), signal.SIGCONT)
         self._paused.discard(name)
 
+    def cut(self, name: str, *others: str, one_way: bool = False) -> None:
+        """Cut the links between a process and `others` until `heal`. Without `others`, cut all its links.
+
+        The name "clients" stands for all clients and gateways together. With `one_way`, only what `name` sends is held
+        back. Raises InvalidRequest for an unknown name, or if the cluster was started without `links=True`.
+        """
+        proxies, ends = self._needed_proxies(), [*self.names, CLIENTS]
+        if unknown := [one for one in (name, *others) if one not in ends]:
+            raise InvalidRequest(f"no link ends at {unknown[0]!r}", advice=f"the ends are {', '.join(ends)}")
+        sent = [(name, other) for other in others or ends if other != name]
+        proxies.cut(sent if one_way else [*sent, *((other, name) for _, other in sent)])
+
+    def heal(self) -> None:
+        """Restore all links. What was sent during a cut then arrives, if its connection is still open."""
+        self._needed_proxies().heal()
+
     def start(self, *names: str) -> None:
         """Start processes that are not running, with their old data directories and ports. Returns when all run.
 
@@ -292,6 +317,7 @@ class Cluster:
             claimed = ClaimedPorts(1)
             self._added.append(claimed)
         self._address[name] = place.listen or f"127.0.0.1:{claimed.ports[0]}"
+        self._put_behind_proxy(name)
 
     def forget(self, name: str) -> None:
         """Remove a node from this object, after it left the cluster and ended."""
@@ -354,6 +380,8 @@ class Cluster:
         self._end([*self._running.values()])
         self._running.clear()
         self._reaper.dismiss()
+        if self.proxies is not None:
+            self.proxies.close()
         for claimed in (self._claimed, *self._added):
             claimed.release()
         if self._temporary:
@@ -409,7 +437,7 @@ class Cluster:
             if len(self.coordinators) > 1 or place.advertise:
                 arguments += ["--group", ",".join(map(self.member, self.coordinators))]
         else:
-            arguments += ["--join", place.join or ",".join(self._address[one] for one in self.coordinators)]
+            arguments += ["--join", place.join or ",".join(map(self.address_of, self.coordinators))]
             arguments += ["--advertise", place.advertise] if place.advertise else []
         arguments += ["--keys", str(self.data / NODE_FILE)] if self.keys is not None else []
         return arguments + self._options.get(name, [])
@@ -470,6 +498,20 @@ class Cluster:
 
     def _tail(self, name: str) -> str:
         return "\n".join(self.log(name).splitlines()[-_TAIL_LINES:])
+
+    # Links ----------------------------------------------------------------------------------------------------------
+
+    def _put_behind_proxy(self, name: str) -> None:
+        if self.proxies is not None:
+            forward = partial(self.proxies.forward, name, folder=self.folder_of(name))
+            publish = forward(self._publish[name]) if name in self.coordinators else ""
+            place = replace(self._places[name], advertise=forward(self._address[name]), advertise_publish=publish)
+            self._places[name] = place
+
+    def _needed_proxies(self) -> Proxies:
+        if self.proxies is None:
+            raise InvalidRequest("this cluster has no proxy for its links", advice="start it as Cluster(links=True)")
+        return self.proxies
 
     # Leaders --------------------------------------------------------------------------------------------------------
 

@@ -9,10 +9,25 @@ from zkv.core.client.operations import Receipt
 from zkv.errors import ConditionFailed, Effect, ZkvError
 from zkv.testing.checkers.history import Args, Call, Outcome, Verb, outcome_of, text, to_lines
 
+CLOCK_TOLERANCE = 0.01  # for rounding: the processes of a machine share one clock
+
 
 def now_ns() -> int:
     """The clock of all histories. It is shared by all processes of a machine and never decreases."""
     return time.clock_gettime_ns(time.CLOCK_MONOTONIC)
+
+
+def ending_of(
+    verb: Verb, result: Receipt[object] | Outcome | ZkvError, *, stale: bool
+) -> tuple[Outcome | None, Effect, int | None]:
+    """Return the outcome, the effect and the staleness bound that a history records for this result or error."""
+    if isinstance(result, ConditionFailed):
+        return Outcome(result.version or 0, failed=True), "none", None
+    if isinstance(result, ZkvError):
+        return None, result.effect, None
+    if isinstance(result, Receipt):
+        return outcome_of(verb, result), "done", result.stale_ms if stale and result.stale_ms >= 0 else None
+    return result, "done", None
 
 
 class StartedCall(NamedTuple):
@@ -49,19 +64,7 @@ class HistoryFile:
         """
         ended_ns = now_ns()
         started = self._open.pop(token)
-        outcome: Outcome | None = None
-        effect: Effect = "done"
-        stale_ms: int | None = None
-        if isinstance(result, ConditionFailed):
-            outcome, effect = Outcome(result.version or 0, failed=True), "none"
-        elif isinstance(result, ZkvError):
-            effect = result.effect
-        elif isinstance(result, Receipt):
-            outcome = outcome_of(started.verb, result)
-            stale_ms = result.stale_ms if stale and result.stale_ms >= 0 else None
-        else:
-            outcome = result
-        self._write(started, ended_ns, outcome, effect, stale_ms)
+        self._write(started, ended_ns, *ending_of(started.verb, result, stale=stale))
 
     def _write(
         self, started: StartedCall, ended_ns: int | None, outcome: Outcome | None, effect: Effect, stale_ms: int | None

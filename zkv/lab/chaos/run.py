@@ -6,7 +6,7 @@ import shutil
 import time
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from importlib.util import find_spec
 from pathlib import Path
@@ -19,7 +19,7 @@ from zkv.core.client import admin
 from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import partition_key
 from zkv.core.shardmap.shard_map import ShardMap
-from zkv.errors import StartError, ZkvError
+from zkv.errors import ZkvError
 from zkv.lab.chaos import fault_schedule, timeline_plot, verdict
 from zkv.lab.chaos.application_load import read_banks, records_of
 from zkv.lab.chaos.event_log import ChaosFailed, Listener, RunLog
@@ -38,7 +38,7 @@ from zkv.lab.chaos.small_disk import SmallDisk
 from zkv.lab.chaos.tenant_load import TenantLoadSettings
 from zkv.lab.chaos.verdict import RunData, RunVerdict
 from zkv.testing.checkers.history import Call, Verb, from_lines
-from zkv.testing.cluster import Cluster, coordinator_names
+from zkv.testing.cluster import Cluster, Place, coordinator_names
 from zkv.testing.history_file import now_ns
 from zkv.testing.links.host_links import NETWORKS
 from zkv.testing.links.network import Network
@@ -186,15 +186,25 @@ class _Run:
         if not settings.not_isolated:
             self._disk = SmallDisk(settings.folder / "small-disk", names[-1])
             self._stack.callback(self._disk.close)
-        self._network = self._create_network([*names, spare], data)
-        places = dict(self._network.places) if self._network is not None else {}
+        places: dict[str, Place] = {}
+        if not settings.not_isolated and not settings.network:  # only proxies give links a distance on every kernel
+            self._network = self._stack.enter_context(closing(namespaces := Namespaces([*names, spare])))
+            places |= namespaces.places
         if self._disk is not None:
-            places[names[-1]] = replace(places[names[-1]], folder=self._disk.folder)
+            places[names[-1]] = replace(places.get(names[-1], Place()), folder=self._disk.folder)
             self._run_log.log(f"{names[-1]} has its data directory on a small file system")
         self._cluster = Cluster(
-            settings.nodes, data, coordinators=settings.coordinators, gateways=settings.gateways, places=places
+            settings.nodes,
+            data,
+            coordinators=settings.coordinators,
+            gateways=settings.gateways,
+            places=places,
+            links=self._network is None and (SOCKETS.exists() or bool(settings.network)),
         )
         self._stack.callback(self._cluster.stop)
+        self._network = self._network or self._cluster.proxies
+        if self._network is not None:
+            self._run_log.log(f"links are cut by {self._network.name}")
         if settings.gateways:
             with self._cluster.client(timeout_s=30) as client:
                 client.ask(admin.change_settings(moves_per_node=_MOVES_WITH_GATEWAYS)).result()
@@ -214,24 +224,6 @@ class _Run:
         nodes = [node.node for node in client.shard_map().nodes]
         if self._try_step(lambda: check_links(client, proxies, nodes)):
             self._run_log.log("large rows were sent about once, without an election")
-
-    def _create_network(self, names: Sequence[str], data: Path) -> Network | None:
-        """Create a network that can cut links: namespaces if possible, else proxies. Return None if neither works.
-
-        Only proxies give links a distance on every kernel.
-        """
-        network: Network
-        if not self._settings.not_isolated and not self._settings.network:
-            network = Namespaces(names)
-        elif SOCKETS.exists():
-            network = Proxies(names, data, {self._disk.node: self._disk.folder} if self._disk else {})
-        elif self._settings.network:
-            raise StartError(f"--network needs {SOCKETS} to tell the processes apart", advice="run it on Linux")
-        else:
-            return None
-        self._stack.callback(network.close)
-        self._run_log.log(f"links are cut by {network.name}")
-        return network
 
     @contextmanager
     def _tables(self, client: zkv.Client) -> Iterator[list[str]]:

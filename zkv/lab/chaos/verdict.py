@@ -14,10 +14,10 @@ from zkv.testing.checkers import linearizability
 from zkv.testing.checkers.check_all import check_all
 from zkv.testing.checkers.history import Call
 from zkv.testing.checkers.verdict import Status
+from zkv.testing.history_file import CLOCK_TOLERANCE
 
 Answer = Literal["yes", "no", "unknown"]
 
-_CLOCK_TOLERANCE = 0.01  # tolerance for rounding: the processes of a machine share one clock
 _ANSWERS: dict[Status, Answer] = {Status.PASSED: "yes", Status.VIOLATION: "no", Status.UNKNOWN: "unknown"}
 _MS = 1_000_000
 
@@ -86,7 +86,7 @@ def judge_run(calls: Sequence[Call], ran: RunData, shard_of: Callable[[Call], in
     If the history is incomplete, the checkers' results count as UNKNOWN, which fails the run. `shard_of` maps a call to
     its shard, for the longest time in which a shard completed no write.
     """
-    verdicts, operations = check_all(calls, drift=_CLOCK_TOLERANCE), history_stats.outcomes(calls)
+    verdicts, operations = check_all(calls, drift=CLOCK_TOLERANCE), history_stats.outcomes(calls)
     if ran.applications is not None:
         verdicts += application_checks.check_applications(ran.applications)
         operations |= application_checks.outcomes(ran.applications)

@@ -1,11 +1,9 @@
 """Fault injection for the links between processes, by namespaces or by proxies."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Protocol
 
-from zkv.testing.cluster import Place
-
-CLIENTS = "clients"  # the load and the run itself, as the end of a link
+CLIENTS = "clients"  # all processes but coordinators and nodes, as the end of a link
 Link = tuple[str, str]  # (source, target); a cut link drops or delays everything in that direction
 
 
@@ -15,10 +13,6 @@ class Network(Protocol):
     @property
     def name(self) -> str:
         """A description of this kind of network, for the event log."""
-
-    @property
-    def places(self) -> Mapping[str, Place]:
-        """By process, the addresses and the command prefix that it needs to use this network."""
 
     def cut(self, links: Iterable[Link]) -> None:
         """Block these links, each in its own direction only, until `heal`."""

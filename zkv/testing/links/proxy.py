@@ -1,4 +1,4 @@
-"""The process behind `Proxies`, `python -m zkv.testing.links.proxy JSON`: forwards or delays bytes, by link.
+"""The process behind `Proxies`, `python -m zkv.testing.links.proxy`: forwards or delays bytes, by link.
 
 Each process of the cluster has a proxy port, which the other processes use as its address. The source of a connection
 is found in the system's socket table: the process that owns the other end, and its data directory on its command line.
@@ -47,8 +47,12 @@ class ProxyPort(msgspec.Struct, frozen=True):
 
 
 class LinkState(msgspec.Struct, frozen=True):
-    """The complete new state: the links that are cut, the processes with slow links, and the links of the hosts."""
+    """The complete new state: the ports, the cut links, the processes with slow links, and the links of the hosts.
 
+    `ports` only grows.
+    """
+
+    ports: list[ProxyPort] = []
     cut: list[tuple[str, str]] = []
     slow: list[str] = []
     default: HostLink = LOOPBACK
@@ -58,9 +62,8 @@ class LinkState(msgspec.Struct, frozen=True):
 class Proxy:
     """All proxy ports, in one event loop."""
 
-    def __init__(self, ports: list[ProxyPort]) -> None:
-        self._ports = ports
-        self._names = {port.folder: port.name for port in ports}
+    def __init__(self) -> None:
+        self._names: dict[str, str] = {}
         self._link_state = LinkState()
         self._changed = asyncio.Event()
         self._links = HostLinks()
@@ -71,20 +74,24 @@ class Proxy:
 
         Each line on stdin is a LinkState that replaces the last one. The reply on stdout has the bytes of each link.
         """
-        for proxy_port in self._ports:
-            listener = _new_socket()
-            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            listener.bind(_parsed(proxy_port.listen))
-            await asyncio.start_server(partial(self._serve, proxy_port), sock=listener)
         orders = asyncio.StreamReader()
         await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(orders), sys.stdin)
-        self._acknowledge()
         while line := await orders.readline():
-            self._link_state = msgspec.json.decode(line, type=LinkState)
+            state = msgspec.json.decode(line, type=LinkState)
+            for proxy_port in state.ports[len(self._link_state.ports) :]:
+                await self._listen(proxy_port)
+            self._link_state = state
             self._links.default, self._links.by_host = self._link_state.default, self._link_state.by_host
             changed, self._changed = self._changed, asyncio.Event()
             changed.set()
             self._acknowledge()
+
+    async def _listen(self, proxy_port: ProxyPort) -> None:
+        self._names[proxy_port.folder] = proxy_port.name
+        listener = _new_socket()
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.bind(_parsed(proxy_port.listen))
+        await asyncio.start_server(partial(self._serve, proxy_port), sock=listener)
 
     def _acknowledge(self) -> None:
         sys.stdout.buffer.write(msgspec.json.encode([*self._sent_bytes.items()]) + b"\n")
@@ -98,7 +105,8 @@ class Proxy:
             except OSError:
                 return  # the target does not listen: close the connection, as without a proxy
             async with _closed(target_writer):
-                source = await asyncio.to_thread(self._source_of, writer.get_extra_info("peername"))
+                ports = writer.get_extra_info("peername")[1], writer.get_extra_info("sockname")[1]
+                source = await asyncio.to_thread(self._source_of, *ports)
                 await _sleep_until(accepted_us + 2 * self._links.delay_us(source, proxy_port.name))
                 pumps = (
                     asyncio.create_task(self._pump(reader, target_writer, (source, proxy_port.name))),
@@ -141,8 +149,8 @@ class Proxy:
         if not {*link}.isdisjoint(self._link_state.slow):
             await asyncio.sleep(_SLOW_DELAY_S + size / _SLOW_BYTES_PER_S)
 
-    def _source_of(self, peer: tuple[str, int]) -> str:
-        inode = _inode_of(peer[1])
+    def _source_of(self, port: int, proxy_port: int) -> str:
+        inode = _inode_of(port, proxy_port)
         for process in _PROC.iterdir() if inode else ():
             if process.name.isdecimal() and (name := self._name_of(process)) and _has_socket(process, inode):
                 return name
@@ -164,12 +172,12 @@ class Proxy:
         )
 
 
-def _inode_of(port: int) -> str:
-    """Return the inode of the connected TCP socket with this local port, or "" if there is none."""
-    wanted = f"{port:04X}"
+def _inode_of(local_port: int, remote_port: int) -> str:
+    """Return the inode of the connected TCP socket with these ports, or "". Several can share one local port."""
+    wanted = [f"{local_port:04X}", f"{remote_port:04X}"]
     for line in SOCKETS.read_text().splitlines()[1:]:
         fields = line.split()
-        if fields[1].rpartition(":")[2] == wanted and fields[3] == "01":
+        if [address.rpartition(":")[2] for address in fields[1:3]] == wanted and fields[3] == "01":
             return fields[9]
     return ""
 
@@ -228,4 +236,4 @@ async def _sleep_until(at_us: int) -> None:
 
 
 if __name__ == "__main__":
-    asyncio.run(Proxy(msgspec.json.decode(sys.argv[1].encode(), type=list[ProxyPort])).run())
+    asyncio.run(Proxy().run())

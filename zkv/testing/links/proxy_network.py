@@ -2,16 +2,16 @@
 
 import subprocess
 import sys
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Iterable
 from pathlib import Path
 
 import msgspec
 
-from zkv.testing.cluster import Place, is_coordinator
+from zkv.errors import StartError
+from zkv.net.own_descriptors import kept_from_forks
 from zkv.testing.links.host_links import HostLink, HostLinks
 from zkv.testing.links.network import Link
-from zkv.testing.links.proxy import SLOWNESS, LinkState, ProxyPort
+from zkv.testing.links.proxy import SLOWNESS, SOCKETS, LinkState, ProxyPort
 from zkv.testing.ports import ClaimedPorts
 
 _HOST = "127.0.0.1"
@@ -20,31 +20,30 @@ _HOST = "127.0.0.1"
 class Proxies:
     """Starts and controls the proxy process, which has a port for each process of the cluster. It implements `Network`.
 
-    `data` contains the data directories, by which the proxy identifies the processes. `folders` has those that lie
-    elsewhere. Only one thread may use this object.
+    Only one thread may use this object. Raises StartError on other systems than Linux.
     """
 
     name = "proxies between the processes"
 
-    def __init__(self, names: Sequence[str], data: Path, folders: Mapping[str, Path] | None = None) -> None:
-        owners = [*names, *filter(is_coordinator, names)]  # a coordinator has a second port for its broadcasts
-        self._claimed = ClaimedPorts(2 * len(owners))
-        addresses = [f"{_HOST}:{number}" for number in self._claimed.ports]
-        ports = [
-            ProxyPort(name, listen, target, str((folders or {}).get(name, data / name)))
-            for name, listen, target in zip(owners, addresses, addresses[len(owners) :], strict=False)
-        ]
+    def __init__(self) -> None:
+        if not SOCKETS.exists():
+            raise StartError(f"the proxy of links needs {SOCKETS} to tell the processes apart", advice="use Linux")
+        self._claimed: list[ClaimedPorts] = []
+        self._ports: list[ProxyPort] = []
         self._cut: set[Link] = set()
         self._slow: set[str] = set()
         self._links = HostLinks()
-        command = [sys.executable, "-m", "zkv.testing.links.proxy", msgspec.json.encode(ports).decode()]
+        command = [sys.executable, "-m", "zkv.testing.links.proxy"]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
-        self._wait_for_acknowledgement()
-        requests, broadcasts = ports[: len(names)], ports[len(names) :]
-        join = ",".join(port.listen for port in requests if is_coordinator(port.name))
-        self.places = {port.name: Place(listen=port.target, advertise=port.listen, join=join) for port in requests}
-        for port in broadcasts:
-            self.places[port.name] = replace(self.places[port.name], publish=port.target, advertise_publish=port.listen)
+        assert self._process.stdin is not None
+        self._orders = kept_from_forks(self._process.stdin)
+
+    def forward(self, name: str, target: str, folder: Path) -> str:
+        """Return a new address that leads to `target`, where the process `name` with this data directory listens."""
+        self._claimed.append(ClaimedPorts(1))
+        self._ports.append(ProxyPort(name, f"{_HOST}:{self._claimed[-1].ports[0]}", target, str(folder)))
+        self._send_state()
+        return self._ports[-1].listen
 
     def shape(self, link: HostLink, *hosts: str) -> None:
         """Give this distance and rate to the named processes or CLIENTS, or else to all. `heal` does not undo it."""
@@ -74,19 +73,16 @@ class Proxies:
         self._send_state()
 
     def close(self) -> None:
-        """End the proxy process."""
-        self._process.kill()
-        self._process.communicate()  # also closes its pipes
-        self._claimed.release()
+        """End the proxy process. May be called twice."""
+        with self._process:  # closes its pipes, and waits
+            self._process.kill()
+        for claimed in self._claimed:
+            claimed.release()
 
     def _send_state(self) -> bytes:
-        assert self._process.stdin is not None
-        state = LinkState(sorted(self._cut), sorted(self._slow), self._links.default, self._links.by_host)
-        self._process.stdin.write(msgspec.json.encode(state) + b"\n")
-        self._process.stdin.flush()
-        return self._wait_for_acknowledgement()
-
-    def _wait_for_acknowledgement(self) -> bytes:
+        state = LinkState(self._ports, sorted(self._cut), sorted(self._slow), self._links.default, self._links.by_host)
+        self._orders.write(msgspec.json.encode(state) + b"\n")
+        self._orders.flush()
         assert self._process.stdout is not None
         if not (line := self._process.stdout.readline()):
             raise OSError(f"the proxy ended with exit status {self._process.wait()}")

@@ -37,6 +37,16 @@ def _complete_faults(incomplete: str) -> list[str]:
     return [earlier + comma + kind for kind in FAULTS if kind.startswith(last) and kind not in earlier.split(",")]
 
 
+_Faults = Annotated[
+    str,
+    typer.Option(
+        metavar="KIND[,...]",
+        help="Inject only these kinds of faults (`list` shows all).",
+        autocompletion=_complete_faults,
+    ),
+]
+
+
 def chaos(
     seconds: Annotated[float, duration_option("--for", most=_SECONDS_MAX, help="Duration of the run.")] = 60,
     seed: _Seed = None,
@@ -48,14 +58,7 @@ def chaos(
         int, typer.Option(min=0, max=5, help="Number of gateways, with loads of redis-py and pymongo.")
     ] = 0,
     tenants: Annotated[bool, typer.Option("--tenants", help="Add the load of an app with tenants.")] = False,
-    faults: Annotated[
-        str,
-        typer.Option(
-            metavar="KIND[,...]",
-            help="Inject only these kinds of faults (`list` shows all).",
-            autocompletion=_complete_faults,
-        ),
-    ] = "",
+    faults: _Faults = "",
     address: Annotated[
         str,
         typer.Option(

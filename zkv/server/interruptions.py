@@ -48,6 +48,10 @@ class Interruptions:
 
     def _stop(self, number: int, frame: FrameType | None) -> None:
         del number, frame
+        self.stop()
+
+    def stop(self) -> None:
+        """Begin a clean stop, as SIGTERM does."""
         if self.stopping_since_ms is None:
             self.stopping_since_ms = now_ms()
         self.wake()

@@ -23,6 +23,7 @@ from zkv.exit_codes import Exit, may_restart
 from zkv.server.restarter import STABLE_S, next_pause_s, outcome_of
 
 PROCESSES_MAX: Final = 64
+NOT_NEEDED: Final = 3  # the status of a child that has ended as planned; after 0, the parent starts it again
 _VARIABLE: Final = "_ZKV_PLACE"
 
 log = logging.getLogger("zkv")
@@ -133,6 +134,9 @@ class ProcessGroup:
             return
         status = child.process.poll()
         if status is None:
+            return
+        if status == NOT_NEEDED:
+            self._children.remove(child)
             return
         is_final = status > 0 and (not child.is_restarted if self._is_one_server else not may_restart(status))
         if not self._is_stopping and not is_final:

@@ -31,23 +31,29 @@ from zkv.storage.salvage import record_finding
 log = logging.getLogger("zkv")
 
 
-def run_node(settings: NodeSettings) -> int:
-    """Run a node until SIGTERM or SIGINT, and return 0. An error is logged and ends the process."""
+def run_node(settings: NodeSettings, removed_status: int = Exit.OK) -> int:
+    """Run a node until SIGTERM or SIGINT, and return 0, or `removed_status` after its removal from the cluster.
+
+    An error is logged and ends the process.
+    """
+    is_removed = False
 
     def serve() -> None:
+        nonlocal is_removed
         log.debug("%s", settings)
         use_keys(settings.keys)
         probes = Probes()
         start_watchdog(settings.watchdog_s, probes.ask)
         with metrics_endpoint(settings.metrics, partial(process_metrics, settings.id, settings.listen), probes.ask):
             try:
-                _run_and_repair(settings, probes)
+                is_removed = _run_and_repair(settings, probes)
             except StorageError as error:
                 if further_directories(settings.data):
                     error.advice += f"; keep the directories {settings.data}/+*, which have the data of other nodes"
                 raise
 
-    return run_to_end(serve)
+    status = run_to_end(serve)
+    return removed_status if is_removed else status
 
 
 def run_coordinator(settings: CoordinatorSettings) -> int:
@@ -64,13 +70,17 @@ def run_coordinator(settings: CoordinatorSettings) -> int:
     return run_to_end(serve)
 
 
-def _run_and_repair(settings: NodeSettings, probes: Probes) -> None:
-    """Run a node. If it finds damaged rows, record that and start it again, unless it is being stopped."""
+def _run_and_repair(settings: NodeSettings, probes: Probes) -> bool:
+    """Run a node, and return whether it was removed.
+
+    If it finds damaged rows, record that and start it again, unless it is being stopped.
+    """
     process, stable_at_ms = None, 0
     try:
         process = NodeProcess(settings)
         stable_at_ms = now_ms() + STABLE_MS
         _run(process, probes)
+        return process.is_removed
     except DamagedBlock as error:
         advice = f"check the memory and the network, and restart; if the error returns, then {REJOIN_ADVICE}"
         raise CorruptionError(error.what, advice=advice) from error

@@ -30,7 +30,7 @@ from zkv.cli.units import size_option
 from zkv.ids import node_on
 from zkv.server.address_check import check_addresses
 from zkv.server.logs import begin_logging
-from zkv.server.process_group import ALONE, PROCESSES_MAX, ProcessGroup, join_parent
+from zkv.server.process_group import ALONE, NOT_NEEDED, PROCESSES_MAX, ProcessGroup, join_parent
 from zkv.server.reloads import reloading
 from zkv.server.settings import VARIABLES, NodeSettings
 from zkv.server.slow_log import SLOW_LOG
@@ -143,4 +143,4 @@ def node(
     if place is ALONE and nodes > 1:
         raise typer.Exit(ProcessGroup([node_on(id, at + 1) for at in range(nodes)], is_one_server=False).run())
     with reloading(partial(current_log_level, context, config, log_level)):
-        raise typer.Exit(run_node(settings))
+        raise typer.Exit(run_node(settings, 0 if place is ALONE else NOT_NEEDED))

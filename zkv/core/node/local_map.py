@@ -43,6 +43,14 @@ def contains_node(held: ShardMap | None, me: NodeIdentity) -> bool:
     return info is not None and info.incarnation == me.incarnation and info.admin_state != NodeAdminState.REMOVED
 
 
+def shows_removal(held: ShardMap | None, me: NodeIdentity) -> bool:
+    """Whether the map shows that an operator has removed a node that was a member, and has not replaced it."""
+    if held is None:
+        return False
+    info = held.nodes.get(me.node)
+    return info is None or (info.incarnation == me.incarnation and info.admin_state == NodeAdminState.REMOVED)
+
+
 def with_newer_ranges(held: ShardMap, own: Iterable[ShardDescriptor]) -> MapSnapshot:
     """Return a snapshot of `held` with each descriptor of `own` whose shard is new or has a newer range or leader.
 

@@ -8,6 +8,7 @@ import sys
 import threading
 from types import FrameType
 
+from zkv.cli.spellings import respelled
 from zkv.cli.version import print_version
 
 _INTERRUPTED = 130  # exit status that shells report for SIGINT
@@ -18,18 +19,19 @@ _START_OBJECTS = 200_000  # more than the imports of a short command create
 
 def main() -> None:
     """Run the command line and exit with its status."""
-    if sys.argv[1:] == ["--version"]:
+    line = respelled(sys.argv[1:])
+    if line.words == ["--version"]:
         print_version()
         return
     if os.getpid() == 1:  # in a container, where the system ignores each signal that has no handler
         signal.signal(signal.SIGTERM, lambda number, frame: os._exit(_TERMINATED))
-    if sys.argv[1:2] in (["node"], ["coordinator"], ["gateway"]):  # a reload during the start must not end a server
+    if line.name in ("node", "coordinator", "gateway"):  # a reload during the start must not end a server
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    if sys.argv[1:2] == ["bench"]:  # as after Ctrl-C, it ends its load processes and drops its table
+    if line.name == "bench":  # as after Ctrl-C, it ends its load processes and drops its table
         signal.signal(signal.SIGTERM, signal.default_int_handler)
-    if sys.argv[1:2] not in (["worker"], ["migrate"], ["sql"]) and hasattr(sys, "set_lazy_imports"):
+    if line.name not in ("worker", "migrate", "sql") and hasattr(sys, "set_lazy_imports"):
         sys.set_lazy_imports("normal")  # the others run no code of users, and a gateway's imports declare its commands
-    if sys.argv[1:2] != ["worker"]:  # users' code may rely on the collection at the exit
+    if line.name != "worker":  # users' code may rely on the collection at the exit
         _skip_collections_of_modules()
     try:
         sys.exit(_run_command())

@@ -16,6 +16,7 @@ SMALL = {
     "application.pages": ("--stores zkv --invoices 200 --rounds 1", ""),
     "application.reports": ("--stores zkv --large 500 --small-tenants 4 --rounds 1 --shards 1 2", ""),
     "bulk_rows": ("--rows 2000 --rounds 1", ""),
+    "command_start": ("--rounds 1", "over the import"),
     "followed_shard": ("--rounds 1 --seconds 0.1", ""),
     "growth.block_chaos": ("--mb 20 --seeds 1", ""),
     "growth.hit_rate": ("--keys 10000", ""),

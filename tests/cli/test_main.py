@@ -12,6 +12,7 @@ import pytest
 from typer.main import get_command
 
 import zkv
+from tests.client.fake_server import FakeServer
 from zkv import errors
 from zkv.cli import main, options
 from zkv.cli.cluster.plan import SavedPlan
@@ -84,7 +85,7 @@ def test_missing_matplotlib_is_named_before_the_run(
         ("put", "Missing argument 'KEY'."),
         ("put key", "put takes either VALUE or --file"),
         ("frobnicate", "No such command 'frobnicate'."),
-        ("statu", "No such command 'statu'. Did you mean 'status'?"),
+        ("statu", "No such command 'statu'; did you mean `zkv status`?"),
         ("-- put", "Missing argument 'KEY'."),
         ("get key --colour", "No such option: --colour"),
         ("tune --spread on", "No such option: --spread; leave it out"),
@@ -193,7 +194,7 @@ def modules_after(code: str) -> set[str]:
 def test_version_imports_no_library() -> None:
     loaded = modules_after("from zkv.__main__ import main; sys.argv[1:] = ['--version']; main()")
     own = {name for name in loaded if name.startswith("zkv.")}
-    assert own == {"zkv.__main__", "zkv.cli", "zkv.cli.version", "zkv.errors"}
+    assert own == {"zkv.__main__", "zkv.cli", "zkv.cli.spellings", "zkv.cli.version", "zkv.errors"}
     assert zkv.__version__ in loaded  # it is a word of the output
     assert loaded & {"typer", "rich", "msgspec", "zmq"} == set()
 
@@ -224,6 +225,28 @@ def test_get_imports_no_engine_and_no_other_command() -> None:
     assert loaded & {"zkv.client.tables", "zkv.client.queues", "zkv.client.memoize", "zkv.client.tenants"} == set()
     assert loaded & {"zkv.core.apps", "zkv.documents", "bson"} == set()
     assert loaded & {"zkv.lab.sim", "zkv.lab.bench", "zkv.lab.chaos", "zkv.lab.tour", "zkv.server.node"} == set()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("line", "own_max", "all_max"),
+    [("get k", 999, 999), ("put k v", 999, 999), ("ge<Tab>", 999, 999), ("nodes drain <Tab>", 999, 999)],
+)
+def test_short_command_imports_few_modules(line: str, own_max: int, all_max: int, monkeypatch) -> None:
+    """Each module costs a short command time. `python -m tools.command_start` measures whether a rise is bearable."""
+    if line.endswith("<Tab>"):
+        monkeypatch.setenv("_ZKV_COMPLETE", "complete_bash")
+        monkeypatch.setenv("COMP_WORDS", f"zkv {line.removesuffix('<Tab>')}")
+        monkeypatch.setenv("COMP_CWORD", str(line.count(" ") + 1))
+    show = "import atexit; atexit.register(lambda: print(*sys.modules))"
+    with FakeServer() as server:
+        monkeypatch.setenv("ZKV_ADDRESS", server.coordinator)
+        with zkv.connect(server.coordinator) as client:
+            client.put("k", "v")
+        loaded = modules_after(f"{show}; from zkv.__main__ import main; sys.argv[1:] = {line.split()}; main()")
+    assert loaded & {"pydantic", "rich", "asyncio"} == set()
+    assert len([name for name in loaded if name.startswith("zkv.")]) <= own_max
+    assert len(loaded - modules_after("import typer, zmq, msgspec")) <= all_max
 
 
 @pytest.mark.slow
@@ -350,11 +373,6 @@ def test_other_error_of_a_finalizer_is_only_reported():
     status, output, errors = with_finalizer("1 / 0")
     assert (status, output) == (0, "went on\ncleaned up\n")
     assert "ZeroDivisionError" in errors
-
-
-def test_shell_completion_loads_all_commands(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("_ZKV_COMPLETE", "complete_bash")
-    assert len(main.app_for("get").registered_commands) > 20
 
 
 def test_every_exported_name_exists() -> None:

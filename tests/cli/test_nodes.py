@@ -88,7 +88,10 @@ def test_node_joins_and_drains_without_failed_requests(cluster: Cluster, zkv: Zk
         moves = json.loads(plan)["moves"]
         assert (code, len(moves), {move["from"] for move in moves}) == (0, 9, {"node4"})
         (cluster.data / "plan.json").write_text(plan)
-        assert zkv("apply", str(cluster.data / "plan.json"), "--yes") == (0, "", "")
+        code, out, err = zkv("apply", str(cluster.data / "plan.json"), "--yes")
+        assert (code, out) == (0, "")
+        assert err.startswith("replicas left on node4: ")
+        assert err.endswith("node4 has no replicas\n")
         assert shards_of(zkv, "node4") == 0
         assert {one["id"]: one["duty"] for one in json.loads(zkv("nodes", "--json")[1])["nodes"]}["node4"] == "drained"
         shards = json.loads(zkv("shards", "--json")[1])

@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from prompt_toolkit.completion import CompleteEvent
@@ -17,10 +18,11 @@ from prompt_toolkit.document import Document
 
 import zkv
 from tests.client.fake_server import FakeServer
+from zkv.cli import completion
 from zkv.cli.main import SHELL_COMMANDS, run
 from zkv.cli.shell.shell import FIXED_OPTIONS, OWN_COMMANDS
-from zkv.cli.shell.shell_hints import EQUIVALENTS
 from zkv.cli.shell.shell_prompt import History, Words
+from zkv.cli.spellings import EQUIVALENTS
 from zkv.testing import Cluster
 
 
@@ -37,12 +39,16 @@ from zkv.testing import Cluster
         ("scan --json --table o", ["orders"]),
         ("table drop o", ["orders"]),
         ("table create o", []),
+        ("nodes replace node2 n", ["node1"]),
         ("put 'a --if", []),
         ("put -- --if", []),
     ],
 )
-def test_completion(line: str, words: list[str]) -> None:
-    completer = Words(lambda: ["orders", "default"], OWN_COMMANDS, FIXED_OPTIONS)
+def test_completion(line: str, words: list[str], monkeypatch) -> None:
+    tables = [SimpleNamespace(name=name) for name in ("orders", "default")]
+    shard_map = SimpleNamespace(tables=tables, nodes=[SimpleNamespace(node="node1")])
+    monkeypatch.setattr(completion, "_shard_map", lambda context: shard_map)
+    completer = Words(OWN_COMMANDS, FIXED_OPTIONS)
     assert [one.text for one in completer.get_completions(Document(line), CompleteEvent())] == words
 
 
@@ -66,7 +72,7 @@ def test_the_history_is_private_and_has_no_passwords(tmp_path: Path) -> None:
     [
         ("set a 1", "; use `put KEY VALUE`"),
         ("GET a", "; commands are in lower case: `get`"),
-        ("KEYS *", "; use `scan --prefix TEXT`"),
+        ("KEYS *", "; use `scan --keys-only --prefix TEXT`"),
         ("use orders", "; use `--table NAME` in each command"),
         ("help del", "; use `delete KEY`"),
         ("HSET a b 1", "; for the commands of Redis, connect `redis-cli` to a gateway"),

@@ -30,7 +30,15 @@ def paragraphs() -> Iterator[str]:
         panels[command.panel].append(name)
 
     yield "Command line"
-    yield "Each command prints its part of this page with `--help`."
+    yield (
+        "Each command prints its part of this page with `--help`, or after `zkv help`. The common options and `--table`"
+        " can also stand before the command. After `zkv --install-completion`, Tab completes commands, options, faults,"
+        " and the tables and nodes of the cluster."
+    )
+    yield (
+        "Long work shows its progress on stderr. If the reader of stdout ends first, as `head` does, the exit code of"
+        " `get`, `scan`, `watch`, `sql` and `shards` is 0, and that of other commands 141."
+    )
     yield (
         "If an option that takes one value is given with different ones, the last value counts, and a line on stderr"
         " says so. A script can therefore put its defaults before the options of its caller."

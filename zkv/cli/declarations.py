@@ -10,7 +10,7 @@ from typer.main import get_command
 
 def declaration_of(command: Any, name: str) -> Any:
     """Return the annotation of a parameter of the command's function, or None if the function lacks it."""
-    parameter = signature(command.callback, eval_str=True).parameters.get(name)
+    parameter = signature(command.callback, eval_str=True).parameters.get(name) if command.callback else None
     return None if parameter is None else parameter.annotation
 
 

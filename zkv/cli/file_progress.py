@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, Protocol
 
+from zkv.cli.progress_lines import ProgressLines
 from zkv.cli.render import data_output, is_terminal
 from zkv.storage.whole_files import whole_file
 
@@ -67,10 +68,16 @@ def progress(what: str, source: Position | None, size: int | None) -> Iterator[R
     """Show a progress bar on stderr, and provide the function that updates it with the number of rows so far.
 
     `what` is the label after that number. The bar is full when `size` bytes of `source` are read, which also
-    gives the time left. If stderr is no terminal, nothing is shown.
+    gives the time left. If stderr is no terminal, it gets lines instead.
     """
     if not is_terminal(sys.stderr):
-        yield lambda rows: None
+        lines = ProgressLines()
+
+        def show_line(rows: int) -> None:
+            share = f" ({source.tell() / size:.0%})" if source is not None and size else ""
+            lines.show(f"{rows:,} {what}{share}")
+
+        yield show_line
         return
     from rich.console import Console
     from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn, TimeRemainingColumn

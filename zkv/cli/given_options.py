@@ -4,7 +4,7 @@ Typer keeps only the last value of a repeated option, and does not pass the opti
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 # What a group runs without a subcommand. With options of its own, `keys` would read ZKV_KEYS before `init` writes it.
@@ -18,16 +18,22 @@ class _Given(NamedTuple):
     value: str | bool
 
 
-def checked_arguments(root: Any, arguments: list[str], tell: Callable[[str], None]) -> list[str]:
-    """Return the arguments with the options of a group moved behind its subcommand.
+def checked_arguments(
+    root: Any, arguments: list[str], tell: Callable[[str], None], leading: Sequence[str] = ()
+) -> list[str]:
+    """Return the arguments with the options of a group, and the `leading` ones, moved behind the subcommand.
 
     The last value of a repeated option counts, because wrappers put their defaults before the options of their user.
     `tell` gets a line for each option that is overridden or has no effect. No line quotes a value, since it can have a
     password.
     """
     command, path, words = _subcommand(root, arguments, tell)
+    if words in (["-h"], ["--help"]) or (words == ["help"] and hasattr(command, "commands")):
+        return [*path, "--help"]  # beside other words, `-h` can be a value, or the host of redis-cli
+    if path or not words:
+        words = [*leading, *words]
     default = _DEFAULT_SUBCOMMANDS.get(" ".join(path))
-    if default and (not words or (words[0].startswith("-") and words[0] not in ("-h", "--help"))):
+    if default and (not words or (words[0].startswith("-") and words[0] != "--help")):
         command, path = command.commands[default], [*path, default]
     values: dict[str, set[str | bool]] = {}
     unread = deque(words)

@@ -6,18 +6,20 @@ from importlib import import_module
 from typing import Annotated, Any, Final, NamedTuple
 
 import typer
-from typer.main import get_command
+from typer.core import TyperCommand, TyperGroup
+from typer.main import get_command, get_group
 
 from zkv import errors
 from zkv.cli.given_options import checked_arguments
 from zkv.cli.options import FAILED, UNAVAILABLE, USAGE, add_keys_option
-from zkv.cli.render import note
+from zkv.cli.plain_values import pass_plain_values
+from zkv.cli.render import discard, note
+from zkv.cli.row_help import FORMATS_HELP, ROWS_HELP
+from zkv.cli.spellings import EQUIVALENTS, OPTION_HINTS, hint_for, respelled
 from zkv.cli.terminal import escaping_output
 from zkv.cli.value_help import explain_values
 from zkv.cli.version import print_version
-from zkv.core.protocol.connection_string import without_passwords
 from zkv.exit_codes import Exit
-from zkv.files.formats import FORMATS_HELP, ROWS_HELP
 
 EXIT_CODES: dict[type[errors.ZkvError], int] = {
     errors.AccessDeniedError: FAILED,
@@ -65,7 +67,6 @@ class _Command(NamedTuple):
     epilog: str | None = None
 
 
-_COMPLETION: Final = "_ZKV_COMPLETE"  # set by a shell that completes a command line
 _KEYS, _CLUSTER, _PROCESSES, _TOOLS = "Keys and rows", "Cluster", "Processes", "Tests and benchmarks"
 COMMANDS: Final = {
     "put": _Command("data.rows", "put", _KEYS, "Set KEY to VALUE and print the new version."),
@@ -198,21 +199,22 @@ COMMANDS: Final = {
 SHELL_COMMANDS: Final = tuple(
     name for name, one in COMMANDS.items() if one.panel in (_KEYS, _CLUSTER) and name != "shell"
 )
-# These commands only read, so their errors do not state the effect of a write.
+# `zkv --help` begins with these, and does not repeat them under their own headings.
+_FIRST_STEPS: Final = ("up", "put", "get", "delete", "scan", "status", "nodes", "tables", "table", "shell", "chaos")
+# These commands write no data, so their errors do not state the effect of a write.
 _READING: Final = (
-    *("get", "mget", "scan", "watch", "sql"),
+    *("up", "get", "mget", "scan", "watch", "sql"),
     *("status", "health", "shards", "locate", "ring", "tables", "explain"),
 )
+# These only print, so they have succeeded if their reader wants no more. Others have a verdict or work left to do.
+_PRINTING: Final = ("get", "scan", "watch", "sql", "shards")
+_BROKEN_PIPE: Final = 141  # 128 + SIGPIPE, as in shells
 
 
 def app_for(command_name: str) -> typer.Typer:
-    """Import the given command, and return an app that has only it.
-
-    The app has all commands if the name is unknown, or if a shell asks for completions. Loading them all takes longer
-    than most commands run.
-    """
+    """Import the given command, and return an app that has only it. For an unknown name, the app has all commands."""
     app = _empty_app()
-    for name in [command_name] if command_name in COMMANDS and _COMPLETION not in os.environ else COMMANDS:
+    for name in [command_name] if command_name in COMMANDS else COMMANDS:
         command = COMMANDS[name]
         target = getattr(import_module(f"zkv.cli.{command.module}"), command.attribute)
         if isinstance(target, typer.Typer):
@@ -222,19 +224,58 @@ def app_for(command_name: str) -> typer.Typer:
     return app
 
 
-def _app_of_line(arguments: list[str]) -> typer.Typer:
-    """Return the app for a command line. A line that runs no command gets only the names and summaries of all."""
-    first = next((word for word in arguments if word != "--"), "")
-    if first in COMMANDS or _COMPLETION in os.environ:
-        return app_for(first)
-    app = _empty_app()
-    for name, command in COMMANDS.items():
-        app.command(name, help=command.summary, rich_help_panel=command.panel)(lambda: None)
-    return app
+class _Entry(TyperCommand):
+    """The name and summary of a command that is not imported."""
 
 
-def _empty_app() -> typer.Typer:
+class _Root(TyperGroup):
+    """`zkv` itself. It imports a command only when a line or a Tab names it."""
+
+    def list_all(self) -> None:
+        """Add an entry for each command, without importing it."""
+        for name in dict.fromkeys([*_FIRST_STEPS, *COMMANDS]):
+            panel = "First steps" if name in _FIRST_STEPS else COMMANDS[name].panel
+            self.commands[name] = _Entry(name, help=COMMANDS[name].summary, rich_help_panel=panel)
+
+    def load(self, name: str) -> None:
+        """Replace the entry of this name, if there is one, by its command."""
+        if isinstance(self.commands.get(name), _Entry):
+            command = self.commands[name] = get_group(app_for(name)).commands[name]
+            pass_plain_values(command)
+            add_keys_option(command)
+            explain_values(command)
+            _escape_output(command)
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        self.load(args[0])
+        if args[0] not in COMMANDS and not args[0].startswith("-") and not ctx.resilient_parsing:
+            hint = hint_for(args[0], [*COMMANDS], "zkv ")
+            ctx.fail(f"No such command {args[0]!r}{f'; {hint}' if hint else '.'}")
+        return super().resolve_command(ctx, args)
+
+    def invoke(self, ctx: Any) -> Any:
+        try:
+            status = super().invoke(ctx)
+            if sys.stdout is not None:
+                sys.stdout.flush()
+        except BrokenPipeError:
+            discard(sys.stdout)
+            return 0 if ctx.invoked_subcommand in _PRINTING else _BROKEN_PIPE
+        return status
+
+
+def _root() -> _Root:
+    root = get_command(_empty_app(_Root))
+    assert isinstance(root, _Root)
+    pass_plain_values(root)
+    explain_values(root)
+    root.list_all()
+    return root
+
+
+def _empty_app(kind: type[TyperGroup] = TyperGroup) -> typer.Typer:
     app = typer.Typer(
+        cls=kind,
         help="""\
     zkv is a sharded, replicated key-value store over ZeroMQ, with documents, tasks and a cache for Python applications.
 
@@ -261,22 +302,21 @@ def _global_options(
 
 def run(arguments: list[str]) -> int:
     """Run one command line and return the exit code. An error is one line on stderr."""
+    meant = respelled(arguments)
     try:
-        command = get_command(_app_of_line(arguments))
-        add_keys_option(command)
-        explain_values(command)
-        _escape_output(command)
-        words = checked_arguments(command, arguments, note)
-        status = command.main(args=words or ["--help"], prog_name="zkv", standalone_mode=False)
+        root = _root()
+        root.load(meant.name)
+        words = checked_arguments(root, meant.words, note, meant.leading)
+        status = root.main(args=words or ["--help"], prog_name="zkv", standalone_mode=False)
     except errors.ZkvError as error:
-        line = f"{error.what}; {error.advice}" if arguments and arguments[0] in _READING else str(error)
-        if arguments[:1] == ["gateway"] and isinstance(error, errors.StartError) and not error.is_temporary:
+        line = f"{error.what}; {error.advice}" if meant.name in _READING else str(error)
+        if meant.name == "gateway" and isinstance(error, errors.StartError) and not error.is_temporary:
             return _fail(line, Exit.START, arguments)  # so that its supervisor does not restart it
         return _fail(line, next(EXIT_CODES[kind] for kind in type(error).__mro__ if kind in EXIT_CODES), arguments)
     except typer.TyperException as error:
         context = getattr(error, "ctx", None)  # of the subcommand whose arguments are wrong
         help_command = f"{context.command_path if context is not None else 'zkv'} --help"
-        return _fail(f"{_usage_error(error, arguments)} (see `{help_command}`)", error.exit_code, arguments)
+        return _fail(f"{_usage_error(error, meant.name)} (see `{help_command}`)", error.exit_code, arguments)
     except typer.Abort:
         return _fail("cancelled", FAILED, arguments)
     except UnicodeEncodeError as error:  # in an argument or in the output
@@ -298,13 +338,17 @@ def _escape_output(command: Any) -> None:
         _escape_output(inner)
 
 
-def _usage_error(error: typer.TyperException, arguments: list[str]) -> str:
+def _usage_error(error: typer.TyperException, name: str) -> str:
     what = error.format_message() or "missing command"  # a group without a command has printed its help
-    command = COMMANDS.get(arguments[0]) if arguments else None
-    if what.startswith("No such option") and command is not None and command.panel == _KEYS:
-        what += "; put `--` before a key or value that begins with -"
-    if what.startswith("No such option: --spread") and arguments[0] == "tune":
+    option = getattr(error, "option_name", None) if what.startswith("No such option") else None
+    if name in EQUIVALENTS and name in COMMANDS and what.startswith("No such command"):
+        return f"{what} For the {name.upper()} of Redis, use `zkv {EQUIVALENTS[name]}`"
+    if option == "--spread" and name == "tune":
         return "No such option: --spread; leave it out, because it is always on"
+    if option in OPTION_HINTS:
+        what = f"No such option: {option}; {OPTION_HINTS[option]}"
+    if option and name in COMMANDS and COMMANDS[name].panel == _KEYS:
+        what += "; put `--` before a key or value that begins with -"
     return what
 
 
@@ -313,6 +357,8 @@ def _fail(line: str, code: int, arguments: list[str]) -> int:
 
     Passwords are removed, since the line can quote arguments.
     """
+    from zkv.core.protocol.connection_string import without_passwords  # not for the help or a Tab
+
     line = without_passwords(
         line, [*arguments, *(text for name, text in os.environ.items() if name.startswith("ZKV_"))]
     )

@@ -11,7 +11,10 @@ from typing import Annotated, Any, Protocol
 import typer
 
 import zkv
+from zkv.cli.closed_ports import refuse_closed_ports
+from zkv.cli.completion import table_names
 from zkv.cli.declarations import command_with
+from zkv.cli.plain_values import pass_plain_values
 from zkv.cli.render import is_terminal
 from zkv.cli.units import duration_option
 from zkv.errors import InvalidRequest, StartError
@@ -63,7 +66,7 @@ AllowHostOption = Annotated[
         help="Accept this name in Host where HTTP needs no login or is on loopback; * for any.",
     ),
 ]
-TableOption = Annotated[str, typer.Option("--table", "-t", metavar="NAME", help="Table.")]
+TableOption = Annotated[str, typer.Option("--table", "-t", metavar="NAME", help="Table.", autocompletion=table_names)]
 JsonOption = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 TimeoutOption = Annotated[float, duration_option("--timeout", least=0.001, most=600, help="Timeout of each request.")]
 YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmation prompt.")]
@@ -91,7 +94,10 @@ def connected(address: str, timeout_s: float = TIMEOUT_S) -> "zkv.Client":
 
     Inside `zkv shell`, the client borrows the shell's connections instead.
     """
-    return zkv.connect(address, timeout_s=timeout_s) if address not in OPEN else OPEN[address](timeout_s)
+    if address in OPEN:
+        return OPEN[address](timeout_s)
+    refuse_closed_ports(address)
+    return zkv.connect(address, timeout_s=timeout_s)
 
 
 class _Command(Protocol):
@@ -114,7 +120,9 @@ def add_keys_option(command: _Command) -> None:
             expose_value=False,
             callback=_use_keys,
         )
-        command.params += command_with("key_file", Annotated[str | None, option]).params
+        with_option = command_with("key_file", Annotated[str | None, option])
+        pass_plain_values(with_option)
+        command.params += with_option.params
         for parameter in command.params:
             if "--address" in parameter.opts:
                 parameter.callback = _use_target
@@ -129,12 +137,12 @@ def _use_keys(path: str | None) -> None:
         PROCESS_KEYS.use(path)
 
 
-def _use_target(context: object, parameter: object, address: str) -> str:
+def _use_target(context: typer.Context, parameter: object, address: str) -> str:
     """Apply the login and keys of a connection string, and return only its addresses.
 
     The command never sees the password, so it cannot get into any output or command line.
     """
-    del context, parameter
+    del parameter
     if not isinstance(address, str) or not address:
         return address
     from zkv.client.arguments import parse_addresses
@@ -149,9 +157,10 @@ def _use_target(context: object, parameter: object, address: str) -> str:
     if target.keys:
         PROCESS_KEYS.use(target.keys)
     if target.credentials is not None:
-        password = (
-            target.credentials.password or os.environ.get(PASSWORD_VARIABLE) or _ask_password(target.credentials.user)
-        )
+        password = target.credentials.password or os.environ.get(PASSWORD_VARIABLE)
+        if not password and context.resilient_parsing:  # a Tab does not prompt
+            return ""
+        password = password or _ask_password(target.credentials.user)
         PROCESS_KEYS.log_in(target.credentials._replace(password=password))
     return target.addresses
 

@@ -2,6 +2,7 @@
 
 import errno
 import json
+import os
 import shutil
 import sys
 from collections.abc import Iterable, Mapping, Sequence
@@ -9,7 +10,7 @@ from typing import BinaryIO, TextIO
 
 from zkv.cli.terminal import unescaped_output
 from zkv.core.control_characters import escaped
-from zkv.files.formats import json_field
+from zkv.files.json_field import json_field
 
 _GAP = "  "  # between two columns
 _ON_ONE_LINE = str.maketrans({"\n": "\\n", "\r": "\\r", "\t": "\\t"})
@@ -200,4 +201,13 @@ def print_bytes(data: bytes) -> None:
 def note(text: str) -> None:
     """Print a message on stderr, so that it does not mix with data. Does nothing if stderr is closed."""
     if sys.stderr is not None:  # with `file=None`, `print` would use stdout
-        print(escaped(text) if is_terminal(sys.stderr) else text, file=sys.stderr)
+        try:
+            print(escaped(text) if is_terminal(sys.stderr) else text, file=sys.stderr)
+        except BrokenPipeError:
+            discard(sys.stderr)
+
+
+def discard(stream: TextIO) -> None:
+    """Drop all further output to a stream whose reader has left. Otherwise its flush at the exit would fail."""
+    with open(os.devnull, "wb") as nowhere:
+        os.dup2(nowhere.fileno(), stream.fileno())

@@ -20,6 +20,7 @@ from zkv import limits
 from zkv.errors import InvalidRequest
 from zkv.files.encoding import BINARY, require_utf8
 from zkv.files.json_arrays import elements
+from zkv.files.json_field import json_field as json_field
 from zkv.files.json_wrappers import NumberedLine, separate_lines, wrapper_advice
 from zkv.files.row import ALL_FIELDS, Line, Reading, long_line, long_lines_of
 
@@ -40,14 +41,6 @@ class _Object(msgspec.Struct, forbid_unknown_fields=True):
 
 _decode_object = msgspec.json.Decoder(_Object).decode
 _decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
-
-
-def json_field(name: str, data: bytes) -> dict[str, str]:
-    """Return a field of a JSON object: `name` with the text, or `name`_base64 if `data` is invalid UTF-8."""
-    try:
-        return {name: data.decode()}
-    except UnicodeDecodeError:
-        return {f"{name}_base64": base64.b64encode(data).decode()}
 
 
 def _head(key: bytes, expires_ms: int | None) -> dict[str, str]:

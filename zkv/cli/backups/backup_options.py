@@ -7,6 +7,7 @@ import typer
 
 from zkv.backup.encryption import KEY_VARIABLE
 from zkv.backup.retention import Policy, Pruned
+from zkv.cli.completion import table_names
 from zkv.cli.render import note
 from zkv.cli.units import duration_option
 
@@ -17,7 +18,8 @@ UsersOption = Annotated[
     typer.Option("--users/--no-users", help="Include users and roles.", show_default="only with all tables"),
 ]
 TablesOption = Annotated[
-    list[str] | None, typer.Option("--table", "-t", metavar="NAME", help="Only this table; can be repeated.")
+    list[str] | None,
+    typer.Option("--table", "-t", metavar="NAME", help="Only this table; can be repeated.", autocompletion=table_names),
 ]
 KeyOption = Annotated[
     str | None,

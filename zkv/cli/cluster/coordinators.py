@@ -9,6 +9,7 @@ import typer
 
 import zkv
 from zkv.cli import options as o
+from zkv.cli.progress_lines import ProgressLines
 from zkv.cli.render import note, print_json, show_rows
 from zkv.cli.units import duration_option
 from zkv.core.client.admin import add_coordinator, remove_coordinator
@@ -179,11 +180,12 @@ def _wait(client: zkv.Client, within_s: float, is_done: Callable[[list[Row]], bo
 
     While the coordinators have no leader, it prints a note and keeps waiting.
     """
-    end = time.monotonic() + within_s
+    end, lines = time.monotonic() + within_s, ProgressLines()
     while True:
         try:
             if is_done(_rows(client)):
                 return
+            lines.show("waiting for the coordinators to complete the change")
         except zkv.Unavailable as error:
             note(f"zkv: still waiting: {error.what}")
         if time.monotonic() > end:

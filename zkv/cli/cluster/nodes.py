@@ -7,7 +7,9 @@ import typer
 
 import zkv
 from zkv.cli import options as o
-from zkv.cli.cluster import status
+from zkv.cli.completion import node_names
+from zkv.cli.progress_lines import ProgressLines
+from zkv.cli.render import note
 from zkv.cli.units import duration_option
 from zkv.core.client import admin
 from zkv.core.shardmap.messages import NodeAdminState
@@ -17,7 +19,7 @@ app = typer.Typer(invoke_without_command=True)
 
 _POLL_S = 0.2
 
-NodeArgument = Annotated[str, typer.Argument(metavar="NODE", help="ID of the node.")]
+NodeArgument = Annotated[str, typer.Argument(metavar="NODE", help="ID of the node.", autocompletion=node_names)]
 WaitOption = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the node has no replicas.")]
 WithinOption = Annotated[float, duration_option("--within", least=1, help="Maximum time to wait.")]
 WITHIN_S = 3_600.0
@@ -35,6 +37,8 @@ def nodes(
     Example: zkv nodes --json
     """
     if context.invoked_subcommand is None:
+        from zkv.cli.cluster import status  # only the list needs the monitoring
+
         status.nodes(address, timeout, as_json)
 
 
@@ -91,8 +95,13 @@ def remove(
 
 @app.command()
 def replace(
-    old: Annotated[str, typer.Argument(metavar="OLD", help="Node to replace.")],
-    new: Annotated[str, typer.Argument(metavar="NEW", help="Node that gets the replicas; it must have joined.")],
+    old: Annotated[str, typer.Argument(metavar="OLD", help="Node to replace.", autocompletion=node_names)],
+    new: Annotated[
+        str,
+        typer.Argument(
+            metavar="NEW", help="Node that gets the replicas; it must have joined.", autocompletion=node_names
+        ),
+    ],
     yes: o.YesOption = False,
     wait: WaitOption = True,
     within: WithinOption = WITHIN_S,
@@ -134,21 +143,23 @@ def set_node(
 
 
 def wait_until_empty(client: zkv.Client, node: str, within_s: float) -> None:
-    """Poll the shard map until the node has no replica, or is no longer in the map.
+    """Poll the shard map until the node has no replica, or is no longer in the map. Show the progress.
 
     Raises Timeout after `within_s`, NotPossible if another command cancels the drain, or Unavailable.
     """
-    end = time.monotonic() + within_s
+    end, lines = time.monotonic() + within_s, ProgressLines(at_once=True)
     while True:
         shard_map = client.shard_map()
         info = next((info for info in shard_map.nodes if info.node == node), None)
         members = [m for s in shard_map.shards for m in (*s.membership.voters, *s.membership.learners)]
         left = sum(member.node == node for member in members)
         if info is None or not left:
+            note(f"{node} has no replicas")
             return
         if info.admin_state == NodeAdminState.SERVING:
             raise NotPossible(f"the drain of {node} was cancelled by another command")
         if time.monotonic() > end:
             what = f"{node} still has {left} replicas after {within_s:g} s; the drain continues in the background"
             raise Timeout(what, effect="done")
+        lines.show(f"replicas left on {node}: {left:,}")
         time.sleep(_POLL_S)

@@ -9,6 +9,8 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.nodes import WITHIN_S, WithinOption
 from zkv.cli.cluster.status import load_cluster_state
+from zkv.cli.completion import node_names
+from zkv.cli.progress_lines import ProgressLines
 from zkv.cli.render import note, print_json, show_rows
 from zkv.core.client import admin
 from zkv.errors import NotPossible, Timeout, Unavailable
@@ -68,8 +70,12 @@ def cancel(
 @app.command()
 def move(
     shard: ShardArgument,
-    source: Annotated[str, typer.Option("--from", metavar="NODE", help="Node that loses its replica.")],
-    target: Annotated[str, typer.Option("--to", metavar="NODE", help="Node that gets the replica.")],
+    source: Annotated[
+        str, typer.Option("--from", metavar="NODE", help="Node that loses its replica.", autocompletion=node_names)
+    ],
+    target: Annotated[
+        str, typer.Option("--to", metavar="NODE", help="Node that gets the replica.", autocompletion=node_names)
+    ],
     wait: Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the replica has moved.")] = True,
     within: WithinOption = WITHIN_S,
     address: o.AddressOption = o.ADDRESS,
@@ -90,7 +96,9 @@ def move(
 @app.command()
 def lead(
     shard: ShardArgument,
-    target: Annotated[str, typer.Option("--to", metavar="NODE", help="Node with a replica of the shard.")],
+    target: Annotated[
+        str, typer.Option("--to", metavar="NODE", help="Node with a replica of the shard.", autocompletion=node_names)
+    ],
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
 ) -> None:
@@ -107,7 +115,7 @@ def wait_until_moved(client: zkv.Client, shard: int, source: str, target: str, w
 
     Raises Timeout after `within_s`, NotPossible if the move was cancelled or rolled back, or Unavailable.
     """
-    end = time.monotonic() + within_s
+    end, lines = time.monotonic() + within_s, ProgressLines()
     while True:
         planned_at = _version_without_operator(client, shard)
         shard_map = client.shard_map()
@@ -120,6 +128,8 @@ def wait_until_moved(client: zkv.Client, shard: int, source: str, target: str, w
         if time.monotonic() > end:
             what = f"shard {shard} has not moved to {target} after {within_s:g} s; the move continues in the background"
             raise Timeout(what, effect="done")
+        step = f"waits to leave {source}" if target in nodes else f"is being copied to {target}"
+        lines.show(f"shard {shard} {step}")
         time.sleep(_POLL_S)
 
 

@@ -11,6 +11,7 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.nodes import WITHIN_S, NodeArgument, WaitOption, WithinOption, wait_until_empty
 from zkv.cli.cluster.status import load_cluster_state
+from zkv.cli.completion import node_names
 from zkv.cli.render import data_input, human_bytes, show_rows
 from zkv.core.client import admin
 from zkv.core.protocol.messages import PlanAnswer
@@ -63,8 +64,10 @@ for _action in ("drain", "undrain", "remove"):
 
 @app.command("replace")
 def plan_replace(
-    old: Annotated[str, typer.Argument(metavar="OLD", help="Node to replace.")],
-    new: Annotated[str, typer.Argument(metavar="NEW", help="Node that would get the replicas.")],
+    old: Annotated[str, typer.Argument(metavar="OLD", help="Node to replace.", autocompletion=node_names)],
+    new: Annotated[
+        str, typer.Argument(metavar="NEW", help="Node that would get the replicas.", autocompletion=node_names)
+    ],
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
     as_json: o.JsonOption = False,

@@ -11,6 +11,7 @@ from zkv.cli.cluster.recover_drop import recover_drop
 from zkv.cli.cluster.recover_map import recover_map
 from zkv.cli.cluster.recover_parts import Loss
 from zkv.cli.cluster.status import load_cluster_state
+from zkv.cli.completion import node_names
 from zkv.core.coordinator.operators.recovery import damage_reject_reason, recovery_reject_reason
 from zkv.core.shardmap.lost_disks import lost_voters
 from zkv.errors import NotPossible
@@ -30,7 +31,9 @@ def recover() -> None:
 @app.command("shard")
 def recover_shard(
     shard: Annotated[int, typer.Argument(metavar="SHARD", help="Number from `zkv shards`.")],
-    node: Annotated[str, typer.Option("--from", metavar="NODE", help="Node with the surviving copy.")],
+    node: Annotated[
+        str, typer.Option("--from", metavar="NODE", help="Node with the surviving copy.", autocompletion=node_names)
+    ],
     accept: Annotated[
         bool, typer.Option("--accept-data-loss", help="Do it. Without this option, nothing is changed.")
     ] = False,

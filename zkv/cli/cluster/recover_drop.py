@@ -6,12 +6,16 @@ import typer
 
 from zkv.cli import options as o
 from zkv.cli.cluster.status import load_cluster_state
+from zkv.cli.completion import table_names
 from zkv.core.client import admin
 from zkv.errors import NotPossible, Unavailable
 
 
 def recover_drop(
-    name: Annotated[str, typer.Argument(metavar="TABLE", help="Table whose drop waits; see `zkv status`.")],
+    name: Annotated[
+        str,
+        typer.Argument(metavar="TABLE", help="Table whose drop waits; see `zkv status`.", autocompletion=table_names),
+    ],
     accept: Annotated[
         bool, typer.Option("--accept-data-loss", help="Do it. Without this option, nothing is changed.")
     ] = False,

@@ -9,6 +9,7 @@ import typer
 import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.gateways import show_gateways
+from zkv.cli.completion import table_names
 from zkv.cli.render import human_bytes, note, print_json, show_rows, show_table
 from zkv.client.documents.unserved_ttl import UnservedTtl
 from zkv.client.runners import run
@@ -109,7 +110,10 @@ def nodes(
 
 def shards(
     table: Annotated[
-        str | None, typer.Option("--table", "-t", metavar="NAME", help="List only the shards of this table.")
+        str | None,
+        typer.Option(
+            "--table", "-t", metavar="NAME", help="List only the shards of this table.", autocompletion=table_names
+        ),
     ] = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,

@@ -8,6 +8,7 @@ import typer
 import zkv
 from zkv.cli import options as o
 from zkv.cli.cluster.status import load_cluster_state, marked_estimate, show_shards, table_named
+from zkv.cli.completion import table_names
 from zkv.cli.render import human_bytes, print_json, show_rows
 from zkv.cli.units import size_option
 from zkv.core.shard.descriptor import ShardDescriptor
@@ -20,7 +21,7 @@ from zkv.monitoring.cluster_state import Row
 app = typer.Typer(help="Create, limit, drop, split, merge and show tables.", no_args_is_help=True)
 
 
-NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="Name of the table.")]
+NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="Name of the table.", autocompletion=table_names)]
 SlotOption = Annotated[
     int | None, typer.Option(min=0, max=HASH_SLOTS - 1, help="Slot of a hash table, in place of --at.")
 ]
@@ -40,7 +41,7 @@ def tables(
 
 @app.command()
 def create(
-    name: NameArgument,
+    name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the table.")],
     partitioner: Annotated[
         Literal["hash", "range"], typer.Option(help="hash spreads keys evenly; range keeps key order.")
     ] = "hash",

@@ -8,6 +8,7 @@ import typer
 
 import zkv
 from zkv.cli import options as o
+from zkv.cli.completion import table_names
 from zkv.cli.file_progress import progress
 from zkv.cli.render import print_json
 from zkv.client.runners import run
@@ -24,7 +25,8 @@ _PROBLEMS: Final = {
 
 def verify(
     table: Annotated[
-        list[str] | None, typer.Option(metavar="NAME", help="Compare only this table. It can be repeated.")
+        list[str] | None,
+        typer.Option(metavar="NAME", help="Compare only this table. It can be repeated.", autocompletion=table_names),
     ] = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from zkv.cli.render import note, print_json
 from zkv.errors import ZkvError
-from zkv.files.formats import json_field
+from zkv.files.json_field import json_field
 
 _NAMED_KEYS: Final = 5  # a message names this many keys for each outcome
 _OUTCOMES: Final = {"done": "{verb}", "unknown": "perhaps {verb}", "none": "not {verb}"}  # by effect

@@ -1,17 +1,15 @@
 """`zkv migrate`: make the documents, indexes and schedules of an app match its code."""
 
-import time
 from dataclasses import asdict
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
 from zkv.cli import options as o
 from zkv.cli.data.app_modules import ModuleArgument, app_of_module
-from zkv.cli.render import note, print_json
+from zkv.cli.progress_lines import ProgressLines
+from zkv.cli.render import print_json
 from zkv.client.migrations.report import TENANTS, MigrationReport
-
-_PROGRESS_S: Final = 2
 
 
 def migrate(
@@ -37,7 +35,7 @@ def migrate(
     """
     with app_of_module(context, module, address) as app:
         report = app._migrate(
-            ProgressLines().show, tenant, check=check, prune=prune, old_release_stopped=old_release_stopped
+            CollectionProgress().show, tenant, check=check, prune=prune, old_release_stopped=old_release_stopped
         )
     if as_json:
         print_json({"passed": report.passed, **asdict(report, dict_factory=_without_empty_tenants)})
@@ -51,18 +49,17 @@ def _without_empty_tenants(fields: list[tuple[str, object]]) -> dict[str, object
     return {name: value for name, value in fields if value or name != "tenants"}
 
 
-class ProgressLines:
+class CollectionProgress:
     """Prints lines and no bar, because the log of a deployment needs them too."""
 
     def __init__(self) -> None:
-        self._next_s = 0.0
+        self._lines = ProgressLines(at_once=True)
 
     def show(self, collection: str, read: int, total: int) -> None:
         """Print the numbers, unless the last line is recent."""
-        if time.monotonic() >= self._next_s and read < total:
-            self._next_s = time.monotonic() + _PROGRESS_S
+        if read < total:
             counted = f"{read:,} of {total:,}"
-            note(f"{counted} tenants" if collection == TENANTS else f"{collection}: {counted} documents")
+            self._lines.show(f"{counted} tenants" if collection == TENANTS else f"{collection}: {counted} documents")
 
 
 def _print(report: MigrationReport) -> None:

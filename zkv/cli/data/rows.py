@@ -16,10 +16,10 @@ from zkv.cli.data.batch_failures import reporting_keys
 from zkv.cli.render import data_input, data_output, note, print_bytes, print_json, row_json
 from zkv.cli.units import duration_option
 from zkv.core.client import operations
-from zkv.core.client.scan import VersionedRow
 from zkv.core.shard.key_layout import VERSION_BYTES
 from zkv.errors import ConditionFailed, InvalidRequest
-from zkv.files.formats import Format, json_field, write_row, write_tsv
+from zkv.files.json_field import json_field
+from zkv.files.tsv import write_tsv
 
 KeyArgument = Annotated[str, typer.Argument(metavar="KEY", help="Key.")]
 
@@ -43,9 +43,10 @@ def put(
 
     Example: zkv put user:42 Ada --if-absent
     Example: zkv put -- balance -5
+    Example: printf hi | zkv put greeting --file -
     """
     if (value is None) == (file is None):
-        raise InvalidRequest("put takes either VALUE or --file")
+        raise InvalidRequest("put takes either VALUE or --file", advice="`--file -` stores all bytes of stdin")
     name = o.argument_bytes(key)
     opened = _opened(file) if file is not None else BytesIO(o.argument_bytes(value or ""))
     with opened as source, o.connected(address, timeout) as client:
@@ -256,6 +257,7 @@ def scan(
     timeout: o.TimeoutOption = o.TIMEOUT_S,
     as_json: o.JsonOption = False,
     versions: Annotated[bool, typer.Option("--versions", help="Print key, version, value.")] = False,
+    keys_only: Annotated[bool, typer.Option("--keys-only", help="Print no values.")] = False,
     page_size: Annotated[
         int | None, typer.Option(help="Maximum number of rows in one reply.", metavar="N", min=1)
     ] = None,
@@ -268,7 +270,6 @@ def scan(
     Example: zkv scan --versions --json
     """
     start_key, end_key, key_prefix = (None if text is None else o.argument_bytes(text) for text in (start, end, prefix))
-    write = write_row(Format.jsonl) if as_json else write_tsv
     with o.connected(address, timeout) as client:
         rows = client.scan(
             start=start_key,
@@ -279,18 +280,24 @@ def scan(
             table=table,
             page_size=page_size,
         )
-        output = data_output()
+        output, line = data_output(), _json_line if as_json else _tsv_line
         if versions:
-            output.writelines(_versioned_line(row, as_json=as_json) for row in rows.with_versions())
+            lines = (line(row.key, None if keys_only else row.value, row.version) for row in rows.with_versions())
         else:
-            output.writelines(write(key, value) for key, value in rows)
+            lines = (line(key, None if keys_only else value, None) for key, value in rows)
+        output.writelines(lines)
         output.flush()
 
 
-def _versioned_line(row: VersionedRow, *, as_json: bool) -> bytes:
-    if as_json:
-        return json.dumps(row_json(row.key, row.value) | {"version": row.version}, ensure_ascii=False).encode() + b"\n"
-    return write_tsv(row.key, b"%d\t%b" % (row.version, row.value))
+def _json_line(key: bytes, value: bytes | None, version: int | None) -> bytes:
+    row: dict[str, object] = {**json_field("key", key), **({} if value is None else json_field("value", value))}
+    return json.dumps(row if version is None else row | {"version": version}, ensure_ascii=False).encode() + b"\n"
+
+
+def _tsv_line(key: bytes, value: bytes | None, version: int | None) -> bytes:
+    if version is not None:
+        value = b"%d" % version if value is None else b"%d\t%b" % (version, value)
+    return write_tsv(key, b"").removesuffix(b"\t\n") + b"\n" if value is None else write_tsv(key, value)
 
 
 def _version_json(key: bytes, version: int) -> dict[str, object]:

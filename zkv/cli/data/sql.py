@@ -14,7 +14,7 @@ import typer
 
 from zkv.cli import options as o
 from zkv.cli.data.app_modules import ModuleArgument, app_of_module
-from zkv.cli.data.migrate import ProgressLines
+from zkv.cli.data.migrate import CollectionProgress
 from zkv.cli.render import Number, show_table
 from zkv.client.app import App
 from zkv.client.documents.blocking import run
@@ -134,7 +134,7 @@ class _SnapshotReport(ReportRequest):
             with_copies=with_copies,
             timeout_s=None,
         )
-        self._ask, self._checked, self._lines = app._connection.ask, checked(self), ProgressLines()
+        self._ask, self._checked, self._lines = app._connection.ask, checked(self), CollectionProgress()
         self._source: SnapshotSource | None = None
 
     def require_tenant(self, table: str) -> None:

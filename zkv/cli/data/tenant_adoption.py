@@ -5,7 +5,7 @@ from typing import Annotated
 import typer
 
 from zkv.cli import options as o
-from zkv.cli.data.migrate import ProgressLines
+from zkv.cli.data.migrate import CollectionProgress
 from zkv.cli.render import show_rows
 from zkv.core.apps.start import require_app_name
 
@@ -28,7 +28,7 @@ def adopt(
     from zkv.client.migrations import adoption  # the document store takes long to load
 
     with o.connected(address, timeout) as client:
-        adopted = adoption.adopt(client, app, collections, by, ProgressLines().show)
+        adopted = adoption.adopt(client, app, collections, by, CollectionProgress().show)
     show_rows([one._asdict() for one in adopted], as_json=as_json)
 
 

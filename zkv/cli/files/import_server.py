@@ -1,44 +1,36 @@
 """Imports from another database or from an RDB file: the progress, the report and the exit code."""
 
 import os
-import sys
 import time
 from contextlib import nullcontext
 from dataclasses import asdict
 from functools import partial
-from typing import Final
 
 import typer
 
 from zkv.cli import options as o
 from zkv.cli.interrupts import InterruptFlag
-from zkv.cli.render import is_terminal, note, print_json
+from zkv.cli.progress_lines import ProgressLines
+from zkv.cli.render import note, print_json
 from zkv.errors import InvalidRequest
 from zkv.moving.move import Options, Report, Run, run_move
 from zkv.moving.sources import PASSWORD_VARIABLE, opened, opened_rdb
 
-_TERMINAL_S: Final = 2.0  # between two lines of progress
-_LOG_S: Final = 10.0
-
 
 class _Lines:
-    """Shows the progress of an import on stderr. It skips an unchanged line, so an idle import is quiet."""
+    """Shows the progress of an import on stderr."""
 
     def __init__(self, report: Report) -> None:
         self._report = report
-        self._pause_s = _TERMINAL_S if is_terminal(sys.stderr) else _LOG_S
-        self._next_s = 0.0
-        self._last = ""
+        self._lines = ProgressLines(at_once=True)
 
     def say(self, line: str) -> None:
         """Print a message."""
         note(line)
 
     def progress(self) -> None:
-        """Print a line of progress if it has changed, and enough time has passed since the last one."""
-        if time.monotonic() >= self._next_s and (line := _progress(self._report)) != self._last:
-            self._next_s, self._last = time.monotonic() + self._pause_s, line
-            note(line)
+        """Print a line of progress, if one is due."""
+        self._lines.show(_progress(self._report))
 
 
 def import_from(

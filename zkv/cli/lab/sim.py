@@ -10,6 +10,7 @@ import typer
 from msgspec.structs import replace
 
 from zkv.cli import options as o
+from zkv.cli.progress_lines import ProgressLines
 from zkv.cli.render import is_terminal, note, print_json
 from zkv.cli.units import duration_option
 from zkv.lab.sim.crossed.matrix import Matrix
@@ -139,9 +140,13 @@ def _run(
 
 
 def _with_progress(reports: Iterable[Report], runs: int) -> Iterator[Report]:
-    """Yield the reports. Shows a progress bar on a terminal."""
+    """Yield the reports. Shows a progress bar on a terminal, and otherwise lines."""
     if runs == 1 or not is_terminal(sys.stderr):
-        yield from reports
+        lines = ProgressLines()
+        for done, report in enumerate(reports, 1):
+            if done < runs:
+                lines.show(f"{done:,} of {runs:,} runs")
+            yield report
         return
     from rich.console import Console
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn

@@ -45,12 +45,19 @@ _KEY, _VALUE = b"greeting", b"hello from zkv"
 _SHOWN_BYTES = 60
 
 
+def _node_names(context: typer.Context) -> list[str]:
+    data = context.params.get("data") or Path("data/ha" if context.params.get("ha") else "data")
+    return sorted(path.name for path in data.glob("node*"))
+
+
 def up(
     action: Annotated[
         Action | None,
         typer.Argument(metavar="[ACTION]", help="add, stop, kill or start: change a node of the running cluster."),
     ] = None,
-    node: Annotated[str | None, typer.Argument(metavar="[NODE]", help="Node to stop, kill or start.")] = None,
+    node: Annotated[
+        str | None, typer.Argument(metavar="[NODE]", help="Node to stop, kill or start.", autocompletion=_node_names)
+    ] = None,
     procfile: Annotated[
         Path | None, typer.Option(exists=True, dir_okay=False, help="Run the processes of this Procfile instead.")
     ] = None,

@@ -44,8 +44,9 @@ def change_node(data: Path, action: Action, node: str | None) -> None:
         return runs == any(info.node == done.node and info.state is NodeState.UP for info in nodes)
 
     if not _wait(has_state, _STATE_S, _STAYS_UP_S if runs else 0.0):
-        what = f"the coordinator has not marked {done.node} {state} within {_STATE_S:g} s"
-        raise Timeout(what, advice=f"see {data / LOG_FILE}", effect="unknown")
+        change = "was started" if runs else "has ended"
+        what = f"{done.node} {change}, but the coordinator has not marked it {state} within {_STATE_S:g} s"
+        raise Timeout(what, advice=f"see `zkv nodes` and {data / LOG_FILE}")
     has_port = done.course_port and _wait(lambda: is_free(done.course_port) != runs, _PORT_S)
     print(f"{done.node} is {state}" + (f"; course port {done.course_port}" if has_port and runs else ""))
 

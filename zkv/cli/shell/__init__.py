@@ -1,5 +1,4 @@
 """`zkv shell`, which runs the other commands on one connection.
 
-Begin with `shell`, which has the loop. `shell_prompt` adds history and completion on a terminal, and `shell_hints`
-suggests a command for an unknown word.
+Begin with `shell`, which has the loop. `shell_prompt` adds history and completion on a terminal.
 """

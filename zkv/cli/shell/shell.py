@@ -17,7 +17,7 @@ import zkv
 from zkv.cli import options as o
 from zkv.cli.main import SHELL_COMMANDS, run
 from zkv.cli.render import data_input, is_terminal, note
-from zkv.cli.shell.shell_hints import hint_for
+from zkv.cli.spellings import hint_for, respelled
 from zkv.cli.terminal import unescaped_output
 from zkv.errors import InvalidRequest
 
@@ -39,7 +39,7 @@ def shell(
 ) -> None:
     """Run commands on one connection, with history and completion.
 
-    Type them without `zkv`. Tab completes commands, options and tables; Ctrl-C ends a command, and Ctrl-D the shell.
+    Type them without `zkv`. Tab completes commands, options and names; Ctrl-C ends a command, and Ctrl-D the shell.
     The history file gets no line with a password in a connection string, with wrong usage, or with a space before it.
 
     If stdin is no terminal, its lines run until one fails. The exit code is then that of this line.
@@ -49,7 +49,7 @@ def shell(
     """
     with o.connected(address) as client, _lending(client, address), redirect_stdout(unescaped_output()):
         if is_terminal(sys.stdin):
-            _interact(client, history)
+            _interact(history)
         elif status := _run_script():
             raise typer.Exit(status)
 
@@ -68,10 +68,10 @@ def _lending(client: "zkv.Client", address: str) -> Iterator[None]:
         os.environ.update({} if before is None else {_ADDRESS_VARIABLE: before})
 
 
-def _interact(client: "zkv.Client", history: Path | None) -> None:
+def _interact(history: Path | None) -> None:
     from zkv.cli.shell.shell_prompt import Prompt  # imported here because prompt_toolkit takes long to load
 
-    prompt = Prompt(client, history, OWN_COMMANDS, FIXED_OPTIONS)
+    prompt = Prompt(history, OWN_COMMANDS, FIXED_OPTIONS)
     note("`help` lists the commands, Tab completes, Ctrl-D ends.")
     while (line := prompt.read()) is not None and line.strip() not in _ENDS:
         try:
@@ -115,14 +115,14 @@ def _run_line(line: str) -> int:
     except ValueError as error:
         return _refuse(str(error).lower())
     words = words[1:] if words[:1] == ["zkv"] else words
-    if words in (["help"], ["--help"]):
-        print(f"Commands: {', '.join(SHELL_COMMANDS)}, exit.\n`help COMMAND` explains one.", flush=True)
-        return 0
     if not words:
         return 0
-    words = [*words[1:], "--help"] if words[0] == "help" else words
-    if words[0] not in SHELL_COMMANDS:
-        hint = hint_for(words[0], (*SHELL_COMMANDS, *OWN_COMMANDS))
+    meant = respelled(words)
+    if meant.words in (["-h"], ["--help"]):
+        print(f"Commands: {', '.join(SHELL_COMMANDS)}, exit.\n`help COMMAND` explains one.", flush=True)
+        return 0
+    if meant.name not in (*SHELL_COMMANDS, "--version"):
+        hint = hint_for(meant.name, (*SHELL_COMMANDS, *OWN_COMMANDS))
         return _refuse(f"the shell has no such command{hint and f'; {hint}'} (see `help`)")
     if any(word.partition("=")[0] in FIXED_OPTIONS for word in takewhile(lambda word: word != "--", words)):
         return _refuse("the shell has one connection; for another address, user or key file, start another shell")

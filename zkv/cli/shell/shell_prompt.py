@@ -3,9 +3,9 @@
 import os
 import re
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
 from functools import cache
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,13 +15,10 @@ from prompt_toolkit.document import Document
 from prompt_toolkit.history import InMemoryHistory
 from typer.main import get_command
 
-import zkv
 from zkv.cli.main import SHELL_COMMANDS, app_for
 from zkv.cli.render import note
-from zkv.errors import ZkvError
 
 _LINES_MAX: Final = 1_000  # a shell loads this many lines of the history
-_MAP_S: Final = 1.0
 _PASSWORD: Final = re.compile(
     r":[^\s@]*@|://\S*@|://[^\s/:]*:(?!\d+(?:[,/?\s'\"]|\Z))|(?:password|secret|token)\w*=", re.IGNORECASE
 )
@@ -66,18 +63,17 @@ def _open_private(path: str, flags: int) -> int:
 
 
 class Words(Completer):
-    """Completes commands, their options, and table names.
+    """Completes commands, their options, and values such as tables.
 
     `own` has the shell's own commands, such as `exit`. The options in `hidden` are never offered.
     """
 
-    def __init__(self, tables: Callable[[], Iterable[str]], own: Sequence[str], hidden: Sequence[str]) -> None:
-        self._tables = tables
+    def __init__(self, own: Sequence[str], hidden: Sequence[str]) -> None:
         self._own = own
         self._hidden = hidden
 
     def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterator[Completion]:
-        """Yield the commands, options or table names that can complete the word at the cursor."""
+        """Yield the commands, options or values that can complete the word at the cursor."""
         before, _, begun = document.text_before_cursor.rpartition(" ")
         try:
             words = shlex.split(before)
@@ -103,10 +99,12 @@ class Words(Completer):
             shown = [name for name in options if name.startswith("--") and name not in self._hidden]
             return {name: options[name].help or "" for name in shown} | {"--help": ""}
         if rest and rest[-1] in options and not options[rest[-1]].is_flag:
-            names_table = "--table" in options[rest[-1]].opts
+            wanted = [options[rest[-1]]]
         else:
-            names_table = words[0] == "table" and command.name != "create" and not rest
-        return dict.fromkeys(self._tables(), "table") if names_table else {}
+            place = len(list(takewhile(lambda word: not word.startswith("-"), rest)))
+            wanted = [one for one in command.params if not one.opts[0].startswith("-")][place : place + 1]
+        context = command.make_context(command.name, [], resilient_parsing=True)  # it has the shell's address
+        return {item.value: "" for one in wanted for item in one.shell_complete(context, begun)}
 
 
 @cache
@@ -121,13 +119,12 @@ class Prompt:
     The arrow keys recall every line of this shell. Later shells recall only the lines that `keep` has saved.
     """
 
-    def __init__(self, client: "zkv.Client", history: Path | None, own: Sequence[str], hidden: Sequence[str]) -> None:
-        self._client = client
+    def __init__(self, history: Path | None, own: Sequence[str], hidden: Sequence[str]) -> None:
         self._history = History(history)
         self._session: PromptSession[str] = PromptSession(
             "zkv> ",
             history=InMemoryHistory(self._history.lines()),
-            completer=Words(self._tables, own, hidden),
+            completer=Words(own, hidden),
             complete_while_typing=False,
             enable_history_search=True,
         )
@@ -144,8 +141,3 @@ class Prompt:
     def keep(self, line: str) -> None:
         """Save a line in the history file for later shells, unless `History.add` skips it, as for a password."""
         self._history.add(line)
-
-    def _tables(self) -> list[str]:
-        with suppress(ZkvError):
-            return [table.name for table in self._client.shard_map(timeout_s=_MAP_S).tables]
-        return []

@@ -21,6 +21,7 @@ from zkv.server.logs import end_logging
 from zkv.server.metrics_endpoint import metrics_endpoint, process_metrics
 from zkv.server.node import NodeProcess
 from zkv.server.probes import Probes
+from zkv.server.process_group import NOT_NEEDED
 from zkv.server.process_tuning import SERVER_MMAP_THRESHOLD_BYTES, raise_open_files_limit, tune_malloc
 from zkv.server.settings import CoordinatorSettings, NodeSettings
 from zkv.server.watchdog import start_watchdog
@@ -31,8 +32,8 @@ from zkv.storage.salvage import record_finding
 log = logging.getLogger("zkv")
 
 
-def run_node(settings: NodeSettings, removed_status: int = Exit.OK) -> int:
-    """Run a node until SIGTERM or SIGINT, and return 0, or `removed_status` after its removal from the cluster.
+def run_node(settings: NodeSettings) -> int:
+    """Run a node until SIGTERM or SIGINT, and return 0, or NOT_NEEDED after its removal from the cluster.
 
     An error is logged and ends the process.
     """
@@ -53,7 +54,7 @@ def run_node(settings: NodeSettings, removed_status: int = Exit.OK) -> int:
                 raise
 
     status = run_to_end(serve)
-    return removed_status if is_removed else status
+    return NOT_NEEDED if is_removed else status
 
 
 def run_coordinator(settings: CoordinatorSettings) -> int:

@@ -143,4 +143,5 @@ def node(
     if place is ALONE and nodes > 1:
         raise typer.Exit(ProcessGroup([node_on(id, at + 1) for at in range(nodes)], is_one_server=False).run())
     with reloading(partial(current_log_level, context, config, log_level)):
-        raise typer.Exit(run_node(settings, 0 if place is ALONE else NOT_NEEDED))
+        status = run_node(settings)
+    raise typer.Exit(0 if status == NOT_NEEDED and place is ALONE else status)

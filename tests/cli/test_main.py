@@ -222,7 +222,7 @@ def test_get_imports_no_engine_and_no_other_command() -> None:
     assert "zkv.cli.data.rows" in loaded
     assert loaded & {"rocksdict", "sqlite3", "rich", "asyncio"} == set()
     assert loaded & {"pytest", "hypothesis", "numpy"} == set()
-    assert loaded & {"zkv.client.tables", "zkv.client.queues", "zkv.client.memoize", "zkv.client.tenants"} == set()
+    assert loaded & {"zkv.client.tables", "zkv.client.queues", "zkv.client.memoize", "zkv.client.locks"} == set()
     assert loaded & {"zkv.core.apps", "zkv.documents", "bson"} == set()
     assert loaded & {"zkv.lab.sim", "zkv.lab.bench", "zkv.lab.chaos", "zkv.lab.tour", "zkv.server.node"} == set()
 
@@ -245,6 +245,10 @@ def test_short_command_imports_few_modules(line: str, own_max: int, all_max: int
             client.put("k", "v")
         loaded = modules_after(f"{show}; from zkv.__main__ import main; sys.argv[1:] = {line.split()}; main()")
     assert loaded & {"pydantic", "rich", "asyncio"} == set()
+    print(
+        len([name for name in loaded if name.startswith("zkv.")]),
+        len(loaded - modules_after("import typer, zmq, msgspec")),
+    )
     assert len([name for name in loaded if name.startswith("zkv.")]) <= own_max
     assert len(loaded - modules_after("import typer, zmq, msgspec")) <= all_max
 

@@ -76,7 +76,7 @@ COMMANDS: Final = {
     "incr": _Command("data.rows", "incr", _KEYS, "Increment the integer at KEY and print the new value."),
     "mput": _Command("data.rows", "mput", _KEYS, "Set several keys and print their number."),
     "mget": _Command("data.rows", "mget", _KEYS, "Print the rows of several keys.", ROWS_HELP),
-    "scan": _Command("data.rows", "scan", _KEYS, "Print the rows of a table.", ROWS_HELP),
+    "scan": _Command("data.scan", "scan", _KEYS, "Print the rows of a table.", ROWS_HELP),
     "watch": _Command("data.watch", "watch", _KEYS, "Print each change of the keys with PREFIX until Ctrl-C."),
     "lock": _Command(
         "data.lock", "lock", _KEYS, "Run COMMAND while holding the lock NAME, and exit with its exit code."

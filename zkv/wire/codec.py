@@ -6,7 +6,9 @@ incompatible version is decoded as far as its version, so that the caller can re
 (`version_handshake`). Only a `Report` may have surplus fields.
 """
 
-from typing import TypeAlias, cast
+from collections.abc import Callable
+from functools import cache, partial
+from typing import Any, TypeAlias, cast
 
 import msgspec
 
@@ -69,11 +71,17 @@ Broadcast = AnyDelta | MapVersion | CoordinatorAddresses
 
 ToProcess = SetKeyStep  # to a coordinator or a node, but not to its core
 
+
+def _later(messages: Any) -> Callable[[], Any]:
+    """Return a function that builds a decoder at its first call. A client needs none of those of the servers."""
+    return cache(partial(msgspec.msgpack.Decoder, messages))
+
+
 _encoder = msgspec.msgpack.Encoder()
-_to_node: msgspec.msgpack.Decoder[ToNode] = msgspec.msgpack.Decoder(ToNode)
-_to_coordinator: msgspec.msgpack.Decoder[ToCoordinator] = msgspec.msgpack.Decoder(ToCoordinator)
-_to_process: msgspec.msgpack.Decoder[ToProcess] = msgspec.msgpack.Decoder(ToProcess)
-_from_coordinator: msgspec.msgpack.Decoder[FromCoordinator] = msgspec.msgpack.Decoder(FromCoordinator)
+_to_node: Callable[[], msgspec.msgpack.Decoder[ToNode]] = _later(ToNode)
+_to_coordinator: Callable[[], msgspec.msgpack.Decoder[ToCoordinator]] = _later(ToCoordinator)
+_to_process: Callable[[], msgspec.msgpack.Decoder[ToProcess]] = _later(ToProcess)
+_from_coordinator: Callable[[], msgspec.msgpack.Decoder[FromCoordinator]] = _later(FromCoordinator)
 _to_client: msgspec.msgpack.Decoder[ToClient] = msgspec.msgpack.Decoder(ToClient)
 _broadcast: msgspec.msgpack.Decoder[Broadcast] = msgspec.msgpack.Decoder(Broadcast)
 
@@ -83,7 +91,7 @@ encode = _encoder.encode
 def decode_to_node(frame: bytes) -> ToNode:
     """Return the message in a frame that arrived at a node's ROUTER. Raises BadFrame."""
     try:
-        return _to_node.decode(frame)
+        return _to_node().decode(frame)
     except (ValueError, RecursionError) as error:
         return cast(ToNode, _incompatible_hello(frame, error, m.Hello, PeerFrame))
 
@@ -91,7 +99,7 @@ def decode_to_node(frame: bytes) -> ToNode:
 def decode_to_coordinator(frame: bytes) -> ToCoordinator:
     """Return the message in a frame that arrived at a coordinator's ROUTER. Raises BadFrame."""
     try:
-        return _to_coordinator.decode(frame)
+        return _to_coordinator().decode(frame)
     except (ValueError, RecursionError) as error:
         return cast(ToCoordinator, _incompatible_hello(frame, error, m.Hello, m.Register, PeerFrame, CoordinatorHello))
 
@@ -99,7 +107,7 @@ def decode_to_coordinator(frame: bytes) -> ToCoordinator:
 def decode_to_process(frame: bytes) -> ToProcess:
     """Return the message in a frame that is for neither a node's nor a coordinator's core. Raises BadFrame."""
     try:
-        return _to_process.decode(frame)
+        return _to_process().decode(frame)
     except (ValueError, RecursionError) as error:
         raise BadFrame(str(error)) from error
 
@@ -107,7 +115,7 @@ def decode_to_process(frame: bytes) -> ToProcess:
 def decode_from_coordinator(frame: bytes) -> FromCoordinator:
     """Return the message in a frame that a coordinator sent to a node's DEALER. Raises BadFrame."""
     try:
-        return _from_coordinator.decode(frame)
+        return _from_coordinator().decode(frame)
     except (ValueError, RecursionError) as error:
         raise BadFrame(str(error)) from error
 

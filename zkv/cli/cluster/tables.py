@@ -1,13 +1,12 @@
 """Commands that list and change tables: tables, table create|set|drop|split|merge|show."""
 
 from collections.abc import Sequence
-from typing import Annotated, Literal, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
 import typer
 
 import zkv
 from zkv.cli import options as o
-from zkv.cli.cluster.status import load_cluster_state, marked_estimate, show_shards, table_named
 from zkv.cli.completion import table_names
 from zkv.cli.render import human_bytes, print_json, show_rows
 from zkv.cli.units import size_option
@@ -16,7 +15,9 @@ from zkv.core.shardmap.messages import Partitioner
 from zkv.core.shardmap.partitioner import HASH_SLOTS, hash_slot
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.core.shardmap.slots import border_at, key_in_slot
-from zkv.monitoring.cluster_state import Row
+
+if TYPE_CHECKING:  # the functions import the monitoring, which only some commands need, and no Tab
+    from zkv.monitoring.cluster_state import Row
 
 app = typer.Typer(help="Create, limit, drop, split, merge and show tables.", no_args_is_help=True)
 
@@ -34,6 +35,8 @@ def tables(
 
     Example: zkv tables
     """
+    from zkv.cli.cluster.status import load_cluster_state
+
     with o.connected(address, timeout) as client:
         rows = load_cluster_state(client).table_rows()
     show_rows(rows if as_json else _table_cells(rows), as_json=as_json)
@@ -194,6 +197,8 @@ class _Border(NamedTuple):
 
 
 def _border(client: zkv.Client, name: str, at: str | None, slot: int | None) -> _Border:
+    from zkv.cli.cluster.status import table_named
+
     if (at is None) == (slot is None):
         raise typer.BadParameter("give either --at or --slot")
     key = o.argument_bytes(at or "") if slot is None else key_in_slot(slot)
@@ -207,6 +212,8 @@ def _border(client: zkv.Client, name: str, at: str | None, slot: int | None) -> 
 
 def _shards_around(client: zkv.Client, name: str, border: _Border) -> tuple[Sequence[ShardDescriptor], int]:
     """Return the shards of the table, and the position of the one that has the border's key."""
+    from zkv.cli.cluster.status import table_named
+
     shard_map = ShardMap(client.shard_map())
     shards = shard_map.shards_of(table_named(shard_map, name).table)
     return shards, next(position for position, info in enumerate(shards) if info.owns(border.partition_key))
@@ -223,6 +230,8 @@ def show(
 
     Example: zkv table show default --json
     """
+    from zkv.cli.cluster.status import load_cluster_state, show_shards, table_named
+
     with o.connected(address, timeout) as client:
         state = load_cluster_state(client)
     table_named(state.map, name)
@@ -235,8 +244,10 @@ def show(
     show_shards(state, name)
 
 
-def _table_cells(rows: list[Row]) -> list[Row]:
+def _table_cells(rows: list["Row"]) -> list["Row"]:
     """Return the rows for display. The columns of delimiter, zone and quota appear only if some table has one."""
+    from zkv.cli.cluster.status import marked_estimate
+
     rows = [marked_estimate(row) for row in rows]
     headings = {"led": "with leader", "below_replicas": "under-replicated"}
     hidden = set() if any(row["delimiter"] for row in rows) else {"delimiter"}
@@ -249,7 +260,7 @@ def _table_cells(rows: list[Row]) -> list[Row]:
     return [{headings.get(name, name): value for name, value in row.items() if name not in hidden} for row in rows]
 
 
-def _quota_cell(row: Row) -> str | None:
+def _quota_cell(row: "Row") -> str | None:
     used, limit = row.get("used_bytes"), row.get("max_bytes")
     if not isinstance(used, int) or not isinstance(limit, int):
         return None

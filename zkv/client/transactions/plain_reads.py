@@ -13,11 +13,11 @@ from zkv.client.transactions.same_cluster import AnyAsk, is_same
 from zkv.core.client.changefeeds.changefeed import Changefeed, ChangesRequest
 from zkv.core.client.request import KeyRequest, Request
 from zkv.core.client.transactions.snapshot_requests import PageRequest
-from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import apps
 from zkv.errors import InvalidRequest
 
-if TYPE_CHECKING:  # the document store takes long to load
+if TYPE_CHECKING:  # the document store and transactions take long to load
+    from zkv.core.client.transactions.transaction import TransactionBuffer
     from zkv.documents.store.layout.collection import Namespace
 
 
@@ -46,7 +46,7 @@ class _PlainReads:
         self._ask = ask
         self.reads: dict[tuple[str | Namespace, AnyAsk], None] = {}
 
-    def __call__(self, buffer: TransactionBuffer) -> None:
+    def __call__(self, buffer: "TransactionBuffer") -> None:
         written = buffer.written()
         for source, ask in list(self.reads):
             if source in written and is_same(self._ask, inspect.unwrap(ask)):

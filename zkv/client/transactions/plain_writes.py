@@ -8,7 +8,7 @@ or a cached result can be stored.
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from types import FrameType
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from zkv.client import guards
 from zkv.client.own_writes import RUNS as RUNS
@@ -16,9 +16,11 @@ from zkv.client.tenants.frames import frames_of_task, owning_generator
 from zkv.client.transactions.log_handlers import keep_handlers_outside
 from zkv.client.transactions.same_cluster import AnyAsk, is_same
 from zkv.core.client.request import WRITE, AdminRequest, CommitRequest, KeyRequest, Request
-from zkv.core.client.transactions.writes import TransactionWrites
 from zkv.core.protocol.messages import DropTable
 from zkv.errors import InvalidRequest
+
+if TYPE_CHECKING:  # a client without transactions does not load them
+    from zkv.core.client.transactions.writes import TransactionWrites
 
 OUTSIDE: Final = "`with zkv.outside_transaction():`"
 keep_handlers_outside()
@@ -65,7 +67,7 @@ class BlockRun(FunctionRun):
 
     __slots__ = ("_generator", "_runs")
 
-    def __init__(self, transaction: TransactionWrites, ask: AnyAsk, frame: FrameType) -> None:
+    def __init__(self, transaction: "TransactionWrites", ask: AnyAsk, frame: FrameType) -> None:
         runs: tuple[FunctionRun, ...] = (self,)
         if RUNS.get():
             refuse_nested(transaction, ask)

@@ -85,6 +85,7 @@ _CALLED: Final = (
     "client/documents/async_metering.py",  # inherits from a class that is not compiled
     *("core/client/calls.py", "client/client.py", "client/documents/blocking.py"),  # they make methods
     "client/shared_methods.py",  # it makes methods
+    "client/tracing.py",  # it reads the frames of its callers
     *("locks/leases.py", "locks/blocking.py", "locks/aio.py", "client/renewal.py", "client/runners.py"),
     *("transactions/blocking.py", "transactions/aio.py", "core/client/transactions/writes.py"),
     *("client/pipeline.py", "client/transactions/same_cluster.py", "client/transactions/plain_writes.py"),

@@ -10,16 +10,17 @@ from typing import Any, Final
 
 import msgspec
 
+from zkv.client import tracing
 from zkv.client.aio import AsyncClient
 from zkv.client.finished_protocol import known_finished
 from zkv.client.io.socket_loop import target_of
 from zkv.client.lazy import addresses_of
 from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import run, run_async
-from zkv.client.tasks import tracing
 from zkv.client.tasks.definitions import AppTasks, TaskDefinition
 from zkv.client.tasks.running_job import RUNNING, RunningJob
 from zkv.client.tasks.signature import Call, WouldDrop
+from zkv.client.tasks.tracing import continued
 from zkv.client.tenants.context import only
 from zkv.client.transactions.aio import AsyncTransaction
 from zkv.client.transactions.blocking import Transaction
@@ -217,7 +218,7 @@ class _TaskAttempt(Attempt):
             return
         with ExitStack() as stack:
             if tracing.is_in_use():
-                stack.enter_context(tracing.continued(call.trace, job))
+                stack.enter_context(continued(call.trace, job))
             for hook in task.app.hooks:
                 stack.enter_context(_Unsuppressing(hook(job)))
             yield call

@@ -24,6 +24,7 @@ from zkv.client.own_writes import RUNS, own_writes
 from zkv.client.runners import AsyncAsk, run_async, submit
 from zkv.client.shared_methods import twin_of
 from zkv.client.tenants.context import in_tenants_of_call
+from zkv.client.tracing import is_on
 from zkv.client.transactions.aio import AsyncTransaction, transact
 from zkv.client.transactions.blocking import require_no_generator
 from zkv.client.transactions.plain_reads import note_plain_read
@@ -56,6 +57,9 @@ async def run[T](ask: AsyncAsk, steps: Steps[T], timeout_s: Duration | None = No
 
 
 async def _run[T](scope: Scope[AsyncAsk], steps: Steps[T]) -> T:
+    if scope.call is not None:
+        with scope.call.span():
+            return await _run(scope._replace(call=None), steps)
     try:
         if scope.run_joined is not None:
             return cast(T, await scope.run_joined(steps))
@@ -165,9 +169,14 @@ def _by_id_first[F: Callable[..., Any]](general: F) -> F:
     """Let `find_one` try `_id_read`. Its general steps continue also for a document that needs time slices."""
 
     @wraps(general)
-    async def find_one(self: "AsyncCollection | AsyncTypedCollection[Any]", *args: Any, **kwargs: Any) -> Any:
+    async def find_one(
+        self: "AsyncCollection | AsyncTypedCollection[Any]", *args: Any, _in_span: bool = False, **kwargs: Any
+    ) -> Any:
         if kwargs or len(args) != 1 or (read := self._id_read(args[0])) is None:
             return await general(self, *args, **kwargs)
+        if is_on() and not _in_span:
+            with self._traced_call("find_one").span():
+                return await find_one(self, *args, _in_span=True)
         if RUNS.get():
             note_plain_read(self._scope.ask, read._collection.namespace)
         outcome: Any

@@ -6,6 +6,7 @@ The methods are defined in `zkv.documents.methods`.
 import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from copy import copy
 from functools import partial, wraps
 from operator import attrgetter
 from queue import Empty, SimpleQueue
@@ -24,6 +25,7 @@ from zkv.client.runners import Ask
 from zkv.client.shared_methods import defined_by
 from zkv.client.tenants.context import ENTRIES, tenants_in
 from zkv.client.tenants.joins import Joins
+from zkv.client.tracing import TracedCall, is_on
 from zkv.client.transactions.blocking import Transaction, require_no_generator, transact
 from zkv.client.transactions.plain_reads import note_plain_read
 from zkv.client.transactions.plain_writes import RUNS, outside_transaction, refuse_plain_write
@@ -34,6 +36,7 @@ from zkv.core.client.steps import Steps, mark_awaited
 from zkv.core.client.transactions.hot_rows import of_kind
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats.tenant_spellings import stored_database
+from zkv.core.formats.tenants import SEPARATOR
 from zkv.documents.callers import compare_by
 from zkv.documents.environment import Environment
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, refusal_for
@@ -98,6 +101,7 @@ class Scope[A: Callable[..., Any]](NamedTuple):
     of the attempt, and `run_joined` runs an operation in it. Only the collections of apps have `add_migration`,
     and `per_tenant`, which is `Declarations.per_tenant`. The operations keep to `tenant`. Only a pipeline has `joins`.
     The collections of apps hide expired documents, also by their declared `ttls`, unless the scope `is_raw`.
+    While tracing is on, each call of a collection has a scope of its own with the `call`, and its cursor keeps that.
     """
 
     ask: A
@@ -112,6 +116,7 @@ class Scope[A: Callable[..., Any]](NamedTuple):
     is_raw: bool = False
     ttls: DeclaredTtls | None = None
     joins: Joins | None = None
+    call: TracedCall | None = None
 
     def store(self) -> DocumentStore:
         """Return the store for an operation that begins now. Raises InvalidRequest if the transaction has ended."""
@@ -254,6 +259,9 @@ def strict[F: Callable[..., Any]](method: F) -> F:
         check(args, kwargs)
         if is_write and RUNS.get():
             self._scope.refuse_plain_write()
+        if is_on() and isinstance(self, TakesMigrations):
+            self = copy(self)
+            self._scope = self._scope._replace(call=self._traced_call(method.__name__))
         return method(self, *args, **kwargs)
 
     @wraps(method)
@@ -282,6 +290,12 @@ class TakesMigrations[A: Callable[..., Any]]:
     """The base of all collections, typed or not."""
 
     _scope: Scope[A]
+    _namespace: Namespace
+
+    def _traced_call(self, operation: str) -> TracedCall:
+        """A tenant's name is data, so the span names only the app."""
+        database, collection = self._namespace
+        return TracedCall(operation, str(database).partition(SEPARATOR)[0], collection)
 
     def migration[F: Callable[..., Any]](self, filter: Spec) -> Callable[[F], F]:
         """Return a decorator for a function that `App.migrate` calls with each document that matches `filter`.
@@ -419,6 +433,9 @@ def _within(scope: Scope[Ask], txn: Transaction) -> Scope[Ask]:
 
 
 def _run[T](scope: Scope[Ask], steps: Steps[T]) -> T:
+    if scope.call is not None:
+        with scope.call.span():
+            return _run(scope._replace(call=None), steps)
     try:
         if scope.run_joined is not None:
             return cast(T, scope.run_joined(steps))
@@ -446,9 +463,12 @@ def _by_id_first[F: Callable[..., Any]](general: F) -> F:
     """Let `find_one` try `_id_read`. Its general steps continue after anything but a whole answer."""
 
     @wraps(general)
-    def find_one(self: "Collection | TypedCollection[Any]", *args: Any, **kwargs: Any) -> Any:
+    def find_one(self: "Collection | TypedCollection[Any]", *args: Any, _in_span: bool = False, **kwargs: Any) -> Any:
         if kwargs or len(args) != 1 or (read := self._id_read(args[0])) is None:
             return general(self, *args, **kwargs)
+        if is_on() and not _in_span:
+            with self._traced_call("find_one").span():
+                return find_one(self, *args, _in_span=True)
         if RUNS.get():
             note_plain_read(self._scope.ask, read._collection.namespace)
         guards.check_may_wait()

@@ -121,6 +121,7 @@ class TypedAttributes[A: Callable[..., Any], M](TakesMigrations[A]):
     def __init__(self, scope: Scope[A], declared: Declaration[M]) -> None:
         self._scope = scope
         self._declared = declared
+        self._namespace = declared.namespace
 
     @property
     def name(self) -> str:

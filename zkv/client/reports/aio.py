@@ -57,13 +57,14 @@ class AsyncReport[T]:
         # Reports wait here, so that those of one busy copy take one thread, and all take a bounded number.
         of_copy = _turns.setdefault((loop, store, request.scope), asyncio.Semaphore())
         of_loop = _turns.setdefault(loop, asyncio.Semaphore(OPEN_REPORTS_MAX))
-        try:
-            waiting = asyncio.timeout(left_s if isfinite(left_s := deadline.left_s()) else None)
-            async with waiting, of_copy, of_loop:
-                waiting.reschedule(None)
-                return await _in_thread(work, deadline)
-        except Ended, TimeoutError:
-            raise request.timeout() from None
+        with request.traced():
+            try:
+                waiting = asyncio.timeout(left_s if isfinite(left_s := deadline.left_s()) else None)
+                async with waiting, of_copy, of_loop:
+                    waiting.reschedule(None)
+                    return await _in_thread(work, deadline)
+            except Ended, TimeoutError:
+                raise request.timeout() from None
 
 
 async def _in_thread[R](work: Callable[[], R], deadline: Deadline) -> R:

@@ -40,7 +40,8 @@ class Report[T]:
     def _fetch[R](self, fetch: Callable[[Query], R]) -> R:
         store, deadline = self._request.begin()
         around = Surroundings(store, deadline, partial(run, self._request.ask_until(deadline)))
-        return checked(self._request, deadline).run(around, fetch)
+        with self._request.traced():
+            return checked(self._request, deadline).run(around, fetch)
 
 
 def checked(request: ReportRequest, deadline: Deadline | None = None) -> "CheckedReport":

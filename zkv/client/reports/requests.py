@@ -1,11 +1,11 @@
 """One call of `app.sql`: its arguments, and whose data it covers. DuckDB is imported when it is first checked."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from math import inf
 from string.templatelib import Template
 from time import monotonic
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 
 from zkv.client import guards
 from zkv.client.documents.blocking import Scope as DocumentScope
@@ -17,6 +17,7 @@ from zkv.client.reports.plans import Values
 from zkv.client.reports.results import mapping_for
 from zkv.client.reports.templates import text_and_values
 from zkv.client.tenants.context import tenant_if_set, why_no_tenant
+from zkv.client.tracing import TracedCall, is_on
 from zkv.client.transactions.plain_writes import running_functions
 from zkv.client.transactions.same_cluster import is_same
 from zkv.core.client.durations import Duration, seconds
@@ -25,6 +26,9 @@ from zkv.core.client.steps import Steps
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.following.batches import Batch, Scope, Source
 from zkv.errors import InvalidRequest, Timeout, TooLarge
+
+_NO_SPAN: Final = nullcontext()
+_SUMMARY_MAX: Final = 255  # characters, by the conventions of OpenTelemetry
 
 
 class _Database(Protocol):
@@ -92,6 +96,7 @@ class ReportRequest:
         self._connection, self._process = connection, guards.current_process()
         self._timeout_s = inf if timeout_s is None else seconds(timeout_s, "timeout_s")
         self._checked_s = 0.0
+        self.tables: list[str] = []  # that the query reads, once it is checked
         self._require_no_transaction()
 
     @contextmanager
@@ -100,6 +105,20 @@ class ReportRequest:
         began = monotonic()
         yield Deadline(self._timeout_s)
         self._checked_s = monotonic() - began
+
+    def traced(self) -> AbstractContextManager[None]:
+        """Return the block of a run. While tracing is on, it is a span that names the tables of the query."""
+        return self._span() if is_on() else _NO_SPAN
+
+    @contextmanager
+    def _span(self) -> Iterator[None]:
+        with TracedCall("SELECT", self.scope.app).span() as span:
+            try:
+                yield
+            finally:
+                summary = " ".join(["SELECT", *sorted(self.tables)])[:_SUMMARY_MAX]
+                span.update_name(summary)
+                span.set_attribute("db.query.summary", summary)
 
     def begin(self) -> tuple[DocumentStore, Deadline]:
         """Begin a run in the caller's thread, and return its store and deadline."""

@@ -36,6 +36,7 @@ class CheckedReport:
             self._plan = plan = self._catalogue.plan(self._check(deadline))
         except (Ended, duckdb.Error) as error:
             raise self._failure(error, deadline) from None
+        request.tables = [one.table.name for one in plan.needs]
         require_fit(plan.needs, request.parameters)
         names = [one.table.name for one in plan.needs if one.table.per_tenant]
         if names:

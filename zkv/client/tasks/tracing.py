@@ -1,20 +1,12 @@
-"""Continues a trace of OpenTelemetry from `enqueue` into the job.
+"""Continues a trace of OpenTelemetry from `enqueue` into the job."""
 
-OpenTelemetry is no dependency. A program that has not imported it has no traces, so it pays nothing here.
-"""
-
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from importlib import import_module
 
 from zkv.client.tasks.running_job import RunningJob
+from zkv.client.tracing import is_in_use, set_failed, span
 from zkv.core.apps.queues.endings import Postpone, error_text
-
-
-def is_in_use() -> bool:
-    """Whether the program has imported OpenTelemetry."""
-    return "opentelemetry.trace" in sys.modules
 
 
 def current_headers() -> dict[str, str]:
@@ -28,7 +20,6 @@ def current_headers() -> dict[str, str]:
 @contextmanager
 def continued(headers: dict[str, str], job: RunningJob) -> Iterator[None]:
     """Run the block in a span for this attempt. Its parent is the span that the headers describe."""
-    trace, context = import_module("opentelemetry.trace"), import_module("opentelemetry.context")
     attributes = {
         "messaging.system": "zkv",
         "messaging.operation.type": "process",
@@ -37,16 +28,13 @@ def continued(headers: dict[str, str], job: RunningJob) -> Iterator[None]:
         "zkv.job.attempt": job.attempt,
     }
     parent = import_module("opentelemetry.propagate").extract(headers)
-    span = trace.get_tracer("zkv").start_span(f"process {job.task}", parent, trace.SpanKind.CONSUMER, attributes)
-    token = context.attach(trace.set_span_in_context(span, parent))
-    try:
-        yield
-    except BaseException as error:
-        if not isinstance(error, Postpone):
-            span.set_status(trace.StatusCode.ERROR, error_text(error))
+    with span(f"process {job.task}", "CONSUMER", attributes, parent, is_parent=True) as attempt:
+        try:
+            yield
+        except Postpone:
+            raise
+        except BaseException as error:
+            set_failed(attempt, error, error_text(error))
             with suppress(Exception):  # its `__str__` is the user's code
-                span.record_exception(error)
-        raise
-    finally:
-        context.detach(token)
-        span.end()
+                attempt.record_exception(error)
+            raise

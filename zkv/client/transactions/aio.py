@@ -10,6 +10,7 @@ from typing import Self
 from zkv.client import guards
 from zkv.client.runners import AsyncAsk, run_async
 from zkv.client.shared_methods import twin_of
+from zkv.client.tracing import TracedCall, is_on
 from zkv.client.transactions import same_cluster
 from zkv.client.transactions.blocking import Transaction, attempts_of
 from zkv.client.transactions.open_blocks import OPEN_BLOCKS
@@ -40,15 +41,22 @@ class AsyncTransaction(TransactionWrites):
         self._ask = guards.in_this_process(ask)
         self._admitted: list[same_cluster.AnyAsk] = [ask]
         self._timeout_s = timeout_s
+        self._is_traced = is_on()
         self._run = run_async  # for steps that can include documents, which replace it when they join
 
     async def get(self, key: Bytes, *, table: str = "default", check: bool = True) -> bytes | None:
-        return await run_async(self._ask, self._buffer.get(table, key, check=check), self._timeout_s)
+        steps = self._buffer.get(table, key, check=check)
+        if self._is_traced:
+            steps = TracedCall("get", collection=table).around(steps)
+        return await run_async(self._ask, steps, self._timeout_s)
 
     async def mget(
         self, keys: Iterable[Bytes], *, table: str = "default", check: bool = True
     ) -> dict[bytes, bytes | None]:
-        return await run_async(self._ask, self._buffer.mget(table, keys, check=check), self._timeout_s)
+        steps = self._buffer.mget(table, keys, check=check)
+        if self._is_traced:
+            steps = TracedCall("mget", collection=table).around(steps)
+        return await run_async(self._ask, steps, self._timeout_s)
 
     async def scan(
         self,
@@ -58,14 +66,23 @@ class AsyncTransaction(TransactionWrites):
         *,
         table: str = "default",
     ) -> list[tuple[bytes, bytes]]:
-        return await run_async(self._ask, self._buffer.scan(table, *scan_range(start, end, prefix)), self._timeout_s)
+        steps = self._buffer.scan(table, *scan_range(start, end, prefix))
+        if self._is_traced:
+            steps = TracedCall("scan", collection=table).around(steps)
+        return await run_async(self._ask, steps, self._timeout_s)
 
     async def commit(self) -> None:
         refuse_nested(self, self._admitted[0])
-        await self._run(self._ask, self._buffer.run_commit(), self._timeout_s)
+        steps = self._buffer.run_commit()
+        if self._is_traced:
+            steps = TracedCall("commit").around(steps)
+        await self._run(self._ask, steps, self._timeout_s)
 
     async def has_conflict(self) -> bool:
-        return await self._run(self._ask, self._buffer.has_conflict(), self._timeout_s)
+        steps = self._buffer.has_conflict()
+        if self._is_traced:
+            steps = TracedCall("has_conflict").around(steps)
+        return await self._run(self._ask, steps, self._timeout_s)
 
     def _admit(self, ask: same_cluster.AnyAsk) -> None:
         """This cannot wait for a client to connect. In that case, the transaction's later requests make the check."""
@@ -97,7 +114,10 @@ class AsyncTransaction(TransactionWrites):
             self._block = None
             block.leave()
         try:
-            await self._run(self._ask, self._buffer.leave(error), self._timeout_s)
+            steps = self._buffer.leave(error)
+            if self._is_traced and not self._buffer.is_finished:
+                steps = TracedCall("commit" if error is None else "rollback").around(steps)
+            await self._run(self._ask, steps, self._timeout_s)
         finally:
             if block is not None:
                 block.end()  # a task that the block has started often first runs during the commit
@@ -109,6 +129,9 @@ async def transact[T](
     """Await the function with a new transaction and commit it. After a Conflict, repeat both until `timeout_s`."""
     run = FunctionRun(None, ask)
     try:
+        if is_on():
+            with TracedCall("transact").parent_span():
+                return await _repeat(ask, function, timeout_s, hot, run)
         return await _repeat(ask, function, timeout_s, hot, run)
     finally:
         run.end()  # a task that the function has started often first runs during the commit

@@ -10,6 +10,7 @@ from typing import Any, Protocol, Self
 
 from zkv.client import guards
 from zkv.client.runners import Ask, run
+from zkv.client.tracing import TracedCall, is_on
 from zkv.client.transactions import same_cluster
 from zkv.client.transactions.open_blocks import OPEN_BLOCKS
 from zkv.client.transactions.plain_writes import BlockRun, FunctionRun, refuse_nested
@@ -47,6 +48,7 @@ class Transaction(TransactionWrites):
         self._ask = guards.in_this_process(ask)
         self._admitted: list[same_cluster.AnyAsk] = [ask]
         self._timeout_s = timeout_s
+        self._is_traced = is_on()
         self._run: _Run = run  # for steps that can include documents, which replace it when they join
 
     def get(self, key: Bytes, *, table: str = "default", check: bool = True) -> bytes | None:
@@ -54,11 +56,17 @@ class Transaction(TransactionWrites):
 
         The commit raises Conflict if the row has changed since, unless `check` is False.
         """
-        return run(self._ask, self._buffer.get(table, key, check=check), self._timeout_s)
+        steps = self._buffer.get(table, key, check=check)
+        if self._is_traced:
+            steps = TracedCall("get", collection=table).around(steps)
+        return run(self._ask, steps, self._timeout_s)
 
     def mget(self, keys: Iterable[Bytes], *, table: str = "default", check: bool = True) -> dict[bytes, bytes | None]:
         """Read several rows at once, as `get` does, and return key -> value or None."""
-        return run(self._ask, self._buffer.mget(table, keys, check=check), self._timeout_s)
+        steps = self._buffer.mget(table, keys, check=check)
+        if self._is_traced:
+            steps = TracedCall("mget", collection=table).around(steps)
+        return run(self._ask, steps, self._timeout_s)
 
     def scan(
         self,
@@ -72,7 +80,10 @@ class Transaction(TransactionWrites):
 
         Raises InvalidRequest unless the table is a range table.
         """
-        return run(self._ask, self._buffer.scan(table, *scan_range(start, end, prefix)), self._timeout_s)
+        steps = self._buffer.scan(table, *scan_range(start, end, prefix))
+        if self._is_traced:
+            steps = TracedCall("scan", collection=table).around(steps)
+        return run(self._ask, steps, self._timeout_s)
 
     def commit(self) -> None:
         """Apply all writes of the transaction, or raise an error.
@@ -81,11 +92,17 @@ class Transaction(TransactionWrites):
         ConditionFailed means that a condition does not hold. After either error, nothing was written.
         """
         refuse_nested(self, self._admitted[0])
-        self._run(self._ask, self._buffer.run_commit(), self._timeout_s)
+        steps = self._buffer.run_commit()
+        if self._is_traced:
+            steps = TracedCall("commit").around(steps)
+        self._run(self._ask, steps, self._timeout_s)
 
     def has_conflict(self) -> bool:
         """Ask the cluster whether something that was read has changed since."""
-        return self._run(self._ask, self._buffer.has_conflict(), self._timeout_s)
+        steps = self._buffer.has_conflict()
+        if self._is_traced:
+            steps = TracedCall("has_conflict").around(steps)
+        return self._run(self._ask, steps, self._timeout_s)
 
     def _admit(self, ask: same_cluster.AnyAsk) -> None:
         if ask in self._admitted:
@@ -110,11 +127,24 @@ class Transaction(TransactionWrites):
             self._block = None
             block.leave()
             block.end()
-        self._run(self._ask, self._buffer.leave(error), self._timeout_s)
+        steps = self._buffer.leave(error)
+        if self._is_traced and not self._buffer.is_finished:
+            steps = TracedCall("commit" if error is None else "rollback").around(steps)
+        self._run(self._ask, steps, self._timeout_s)
 
 
-def transact[T](ask: Ask, function: Callable[[Transaction], T], timeout_s: Duration, hot: HotRows | None = None) -> T:
+def transact[T](
+    ask: Ask,
+    function: Callable[[Transaction], T],
+    timeout_s: Duration,
+    hot: HotRows | None = None,
+    *,
+    _in_span: bool = False,
+) -> T:
     """Call the function with a new transaction and commit it; repeat both after a Conflict until `timeout_s`."""
+    if is_on() and not _in_span:
+        with TracedCall("transact").parent_span():
+            return transact(ask, function, timeout_s, hot, _in_span=True)
     attempts = attempts_of(function, timeout_s)
     last: TransactionBuffer | None = None
     for pause_s in attempts.pauses():

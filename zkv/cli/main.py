@@ -119,6 +119,9 @@ COMMANDS: Final = {
         _CLUSTER,
         "Check that any one node may stop now.",
     ),
+    "diagnose": _Command(
+        "cluster.diagnose", "diagnose", _CLUSTER, "Write an archive for a bug report, without data or secrets."
+    ),
     "alerts": _Command("cluster.alerts", "alerts", _CLUSTER, "Print the alert rules for Prometheus."),
     "shards": _Command("cluster.status", "shards", _CLUSTER, "List the shards with range, leader and replicas."),
     "locate": _Command("cluster.locate", "locate", _CLUSTER, "Show the shard, the replicas and the leader of KEY."),

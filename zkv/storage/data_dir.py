@@ -267,6 +267,32 @@ def further_directories(path: Path) -> dict[int, Path]:
     return {int(one.name): one for one in found if _FURTHER_NODE.fullmatch(one.name)}
 
 
+def descriptions_below(path: Path) -> list[dict[str, object]]:
+    """Describe the data directories in `path`, or that one, without the content of any row. They may be in use."""
+    files = [file for pattern in ("", "*/", "*/+*/") for file in sorted(path.glob(pattern + _IDENTITY))]
+    return [{"directory": str(file.parent.relative_to(path)), **_description(file.parent)} for file in files]
+
+
+def _description(path: Path) -> dict[str, object]:
+    found: dict[str, object] = {}
+    try:
+        found |= {"free_bytes": shutil.disk_usage(path).free, "has_failed": (path / _FAILED).exists()}
+        found |= {"lacks": _missing_part(path) or None, "engine": stored_kind(path / "rows")}
+        found["bytes"] = {part: _size(path / part) for part in ("log", "rows", SALVAGED_ROWS, "damage.log")}
+        found |= msgspec.structs.asdict(_read_identity(path / _IDENTITY))
+    except (OSError, StorageError) as error:
+        found["error"] = type(error).__name__
+    return found
+
+
+def _size(path: Path) -> int:
+    total = 0
+    for file in [path, *path.rglob("*")]:
+        with contextlib.suppress(FileNotFoundError):  # a running process deletes files
+            total += file.stat().st_size if file.is_file() else 0
+    return total
+
+
 def release_spare(path: Path) -> bool:
     """Free the space that a data directory keeps for a start, by deleting `spare`. Return whether it did."""
     try:

@@ -230,7 +230,7 @@ def test_get_imports_no_engine_and_no_other_command() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "own_max", "all_max"),
-    [("get k", 999, 999), ("put k v", 999, 999), ("ge<Tab>", 999, 999), ("nodes drain <Tab>", 999, 999)],
+    [("get k", 280, 315), ("put k v", 280, 315), ("ge<Tab>", 25, 40), ("nodes drain <Tab>", 280, 315)],
 )
 def test_short_command_imports_few_modules(line: str, own_max: int, all_max: int, monkeypatch) -> None:
     """Each module costs a short command time. `python -m tools.command_start` measures whether a rise is bearable."""
@@ -245,10 +245,6 @@ def test_short_command_imports_few_modules(line: str, own_max: int, all_max: int
             client.put("k", "v")
         loaded = modules_after(f"{show}; from zkv.__main__ import main; sys.argv[1:] = {line.split()}; main()")
     assert loaded & {"pydantic", "rich", "asyncio"} == set()
-    print(
-        len([name for name in loaded if name.startswith("zkv.")]),
-        len(loaded - modules_after("import typer, zmq, msgspec")),
-    )
     assert len([name for name in loaded if name.startswith("zkv.")]) <= own_max
     assert len(loaded - modules_after("import typer, zmq, msgspec")) <= all_max
 

@@ -1,6 +1,7 @@
 """A node that an operator removes ends without an error."""
 
 import signal
+import subprocess
 import sys
 from pathlib import Path
 
@@ -26,7 +27,8 @@ def test_removed_node_exits_with_0_and_logs_no_problem(capsys) -> None:
         assert "was removed from the cluster" in cluster.log("node2")
         assert "ERROR" not in cluster.log("node2")
         assert "registration refused" not in cluster.log("node2")
-        assert cluster.start_to_end("node2") == Exit.STORAGE  # this start is not planned
+        started = subprocess.run(cluster.command("node2"), capture_output=True, timeout=60, check=False)
+        assert started.returncode == Exit.STORAGE  # this start is not planned
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the machines of the tests need Linux")

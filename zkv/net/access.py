@@ -97,7 +97,7 @@ class AccessControl:
         refused = ""
         while socket.poll(0):
             frames = socket.recv_multipart()
-            reply = answer_request(frames, self._accepted, accepts_plain=self._accepts_plain())
+            reply = answer_request(frames, self._accepted, accepts_plain=self.accepts_plain())
             socket.send_multipart(reply)
             if reply[2] != b"200":
                 refused = frames[3].decode(errors="replace") if len(frames) > 3 else "an unknown address"
@@ -118,7 +118,7 @@ class AccessControl:
         if proved == KeyClass.SERVER:
             return frame.bytes
         if proved == KeyClass.PLAIN:
-            return frame.bytes if self._accepts_plain() else None
+            return frame.bytes if self.accepts_plain() else None
         body = admitted_frame(frame.bytes, must_log_in=proved != KeyClass.ADMIN)
         self.refused += body is None
         if peer not in self._hosts:
@@ -127,7 +127,8 @@ class AccessControl:
             self._hosts[peer] = host_of_frame(frame)
         return body
 
-    def _accepts_plain(self) -> bool:
+    def accepts_plain(self) -> bool:
+        """Whether clients without a key are served."""
         return sockets.key_step(self._context).accepts_plain and not self.has_users()
 
     def host_of(self, peer: bytes) -> str:

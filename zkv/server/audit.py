@@ -1,8 +1,8 @@
-"""The audit log: one JSON object a line for each login, refusal and administrative command. It contains no secrets.
+"""The audit log: one JSON object a line for each login, refusal, administrative command and use of a tenant.
 
-A thread writes it. If that fails, the process goes on serving, because otherwise any client that fills the log could
-stop it. Each missing event is counted in a metric, in the log of the process, and in the file once it can be written
-again.
+It contains no secrets. A thread writes it. If that fails, the process goes on serving, because otherwise any client
+that fills the log could stop it. Each missing event is counted in a metric, in the log of the process, and in the file
+once it can be written again.
 """
 
 import json
@@ -17,6 +17,8 @@ from typing import Final
 from zkv import limits
 from zkv.core.protocol.client_access import ClientAccess
 from zkv.errors import StartError
+from zkv.net.access import AccessControl
+from zkv.net.keys import ADMIN_FILE
 from zkv.server.line_writer import LineWriter, write_all
 from zkv.server.repeated_lines import UNLIMITED
 
@@ -29,10 +31,12 @@ _EVENTS_MAX: Final = 1_000
 class AuditLog:
     """Appends to a file. It opens the file again after `logrotate` has moved it. Raises StartError if it cannot write.
 
-    `process`: the name of the process, which each line states.
+    `process`: the name of the process, which each line states. `requires_keys`: whether a client without a user has
+    proved an administrator's key.
     """
 
     def __init__(self, path: Path, process: str, clock: Callable[[], float] = time.monotonic) -> None:
+        self.requires_keys: Callable[[], bool] = lambda: False
         self._process = process
         self._path = path
         self._clock = clock
@@ -50,9 +54,12 @@ class AuditLog:
     def write(self, event: str, user: str, source: str, **fields: object) -> None:
         """Queue a line for an event of the client at the address `source`, unless the same one came within a second.
 
-        `user` is "" for a client with an administrator's key. Long texts are shortened.
+        `user` is "" for a client without a login. Long texts are shortened.
         """
-        entry = {"process": self._process, "event": event, "user": user or None, "source": source, **fields}
+        entry: dict[str, object] = {"process": self._process, "event": event, "user": user or None, "source": source}
+        if not user and event != "login refused" and self.requires_keys():
+            entry |= {"user": ADMIN_FILE, "has_key": True}  # a user can have the same name
+        entry |= fields
         text, now_s = json.dumps({name: _cut(value) for name, value in entry.items()}), self._clock()
         if now_s - self._written_s.get(text, -_REPEATED_S) < _REPEATED_S:
             return
@@ -113,6 +120,14 @@ class AuditLog:
         if self._file >= 0:
             file, self._file = self._file, -1
             os.close(file)
+
+
+def audit_log_of(path: Path | None, process: str, access: AccessControl | None) -> AuditLog | None:
+    """Open the audit log of a node or coordinator, if it has one. `access` is None in a cluster without keys."""
+    audit = None if path is None else AuditLog(path, process)
+    if audit is not None and access is not None:
+        audit.requires_keys = lambda: not access.accepts_plain()
+    return audit
 
 
 def _now() -> str:

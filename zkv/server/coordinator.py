@@ -4,6 +4,7 @@ import logging
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
+from math import inf
 from random import SystemRandom
 
 from zkv import limits
@@ -28,7 +29,7 @@ from zkv.net.clock import now_ms
 from zkv.net.connection_limit import Connections
 from zkv.net.poller import Poller
 from zkv.net.send_buffer import ClientSendBuffers
-from zkv.server.audit import AuditLog
+from zkv.server.audit import audit_log_of
 from zkv.server.interruptions import Interruptions
 from zkv.server.key_migration import KeyMigration
 from zkv.server.logs import log_lines, report_left_out_lines
@@ -73,7 +74,7 @@ class CoordinatorProcess:
             plain_hosts=lambda: self._connections.plain_hosts(),
         )
         self._access = access_control(self.context, self._poller)
-        self._audit = AuditLog(settings.audit_log, settings.id) if settings.audit_log is not None else None
+        self._audit = audit_log_of(settings.audit_log, settings.id, self._access)
         self.router = sockets.router(self.context, settings.listen)
         self.publisher = sockets.publisher(self.context, settings.publish)
         self._connections = Connections(self.context, self._poller)
@@ -230,6 +231,7 @@ class CoordinatorProcess:
     def close_audit(self) -> None:
         """Write the last events to the audit log and close it, if there is one. It is also called after an error."""
         if self._audit is not None:
+            self.core.driver.access.commands.sent((), inf)
             self._audit.write_events(self.core.driver.access.clients)
             self._audit.close()
 

@@ -234,7 +234,7 @@ class PlacementDriver:
                 return
             message = request
         if self._answers_clients or isinstance(message, RecoverCluster):
-            self.access.handled(source, message, user)
+            self.access.commands.received(source, message, user, self.liveness.now_ms)
         if isinstance(message, SurveyRequest | RecoverCluster) and self.answer_recovery is not None:
             reply = self.answer_recovery(message)  # this can end the leadership, and empty the outbox
             self._outbox.append((source, reply))
@@ -364,6 +364,8 @@ class PlacementDriver:
         if self._has_changes and self._proposed is None:
             self._send_due()
         sent, self._outbox = self._outbox, []
+        if self.access.commands.waiting:
+            self.access.commands.sent(sent, self.liveness.now_ms)
         return sent
 
     def broadcasts(self) -> list[MapDelta | MapVersion | CoordinatorAddresses]:

@@ -1,6 +1,6 @@
 """Writes that wait for their commit at the leader, and the hook that applies committed entries and answers them."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 from zkv.core.multiraft.multiraft import LocalReplica
 from zkv.core.node.clients.connection_owners import ConnectionOwners
@@ -32,7 +32,7 @@ from zkv.core.shard.commands import (
 )
 from zkv.core.shard.key_layout import WriteBatch
 from zkv.core.shard.records import TIMED
-from zkv.core.shard.request_groups import GroupReply
+from zkv.core.shard.request_groups import GroupReply, WritingGroup
 from zkv.core.shard.state_machine import ShardStateMachine
 from zkv.core.shard.transactions.locks import LOCKED
 from zkv.ids import ShardId
@@ -57,6 +57,7 @@ class PendingWrites:
         self.latencies = RequestLatencies()
         self.owners = ConnectionOwners()
         self.clock = NodeClock()
+        self.on_applied: Callable[[WritingGroup, Sequence[Result]], None] | None = None  # while the audit log waits
 
     def queue(self, shard: ShardId) -> ShardRequestQueue:
         """The queue of a shard; created if there is none."""
@@ -120,6 +121,8 @@ class PendingWrites:
             self.finish(write, outcome)
             return
         self.writes_applied += len(outcome)
+        if self.on_applied is not None:
+            self.on_applied(write.group, outcome)
         is_there = copies == MAJORITY or 0 < copies <= len(holders)
         if is_there or all(type(result) is Failed for result in outcome):  # a failed condition has written no copies
             self._written(write, tuple(outcome), holders, times)

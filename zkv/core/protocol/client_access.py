@@ -11,8 +11,8 @@ from zkv.core.access.rules import CLUSTER, AccessPolicy, AccessRules, Right
 from zkv.core.message import Message
 from zkv.core.protocol import messages as m
 from zkv.core.protocol.access_messages import LimitUser, Login, LoginReply, UserRequest, request_id
+from zkv.core.protocol.audit_events import Outcome, command_fields
 from zkv.core.protocol.frames import RequestFrame
-from zkv.core.protocol.messages import DropTable
 from zkv.core.protocol.required_rights import MESSAGES, Sender, creates_table_of_apps, tables_of
 from zkv.core.raft.ready import Rng
 from zkv.core.shard.commands import EFFECT_NONE
@@ -25,27 +25,6 @@ LOGIN_ENDED: Final = "the login has ended"
 _LOGIN_FAILED: Final = "the user is unknown or the password is wrong"  # one text for both
 _NONCE_MAX: Final = 2**128
 _EVENTS_MAX: Final = 1_000
-_SHOWN: Final = (  # fields of commands that the audit log contains
-    "name",
-    "names",
-    "settings",
-    "max_bytes",
-    "when_full",
-    "action",
-    "node",
-    "replacement",
-    "shard",
-    "source",
-    "target",
-    "operator",
-    "role",
-    "roles",
-    "right",
-    "tables",
-    "is_granted",
-    "requests_per_s",
-    "bytes_per_s",
-)
 _VERBS: Final = {Right.READ: "read", Right.WRITE: "write to", Right.ADMIN: "administer"}
 
 
@@ -96,10 +75,10 @@ class ClientAccess:
             return LoginReply(message.id, b"", error=f"{TOO_MANY_FAILURES}: try again in {ceil(wait_s)} s")
         if not step.data:
             self._failures.add(host, step.user)
-            self.record(AccessEvent(source, "login refused", step.user))
+            self.record(AccessEvent(source, "login refused", step.user, {"outcome": Outcome.REFUSED}))
             return LoginReply(message.id, b"", error=_LOGIN_FAILED)
         if step.token:
-            self.record(AccessEvent(source, "login", step.user))
+            self.record(AccessEvent(source, "login", step.user, {"outcome": Outcome.DONE}))
         return LoginReply(message.id, step.data, step.token)
 
     def refusals(self, source: bytes, message: UserRequest) -> list[Message]:
@@ -124,10 +103,10 @@ class ClientAccess:
             return []
         for table in tables_of(request):
             if isinstance(needed, Right) and not self.rules.permits(user, needed, table):
-                self.record(refused_event(source, user, needed, table))
+                self.record(refused_event(source, user, needed, table, request))
                 return [m.AdminError(number, DENIED, no_right(user, needed, table), EFFECT_NONE)]
         if isinstance(request, LimitUser) and request.name == user:
-            self.record(refused_event(source, user, Right.ADMIN, CLUSTER))
+            self.record(refused_event(source, user, Right.ADMIN, CLUSTER, request))
             return [m.AdminError(number, DENIED, f"user {user} cannot change its own rate limit", EFFECT_NONE)]
         return []
 
@@ -144,16 +123,11 @@ class ClientAccess:
         return events
 
 
-def refused_event(source: bytes, user: str, right: Right, table: str) -> AccessEvent:
+def refused_event(source: bytes, user: str, right: Right, table: str, command: Message | None = None) -> AccessEvent:
     """Return the audit event for a user that lacks `right` on the table, or on the cluster if `table` is ""."""
-    return AccessEvent(source, "refused", user, {"right": right, "table": table or "the cluster"})
-
-
-def command_event(source: bytes, user: str, command: Message) -> AccessEvent:
-    """Return the event of an administrative command, without keys, values and secrets."""
-    fields = {name: value for name in _SHOWN if (value := getattr(command, name, None)) not in (None, "")}
-    kind = DropTable if isinstance(command, DropTable) else type(command)
-    return AccessEvent(source, "command", user, {"command": kind.__name__, **fields})
+    fields = {} if command is None else command_fields(command)
+    fields |= {"outcome": Outcome.REFUSED, "right": right, "table": table or "the cluster"}
+    return AccessEvent(source, "refused", user, fields)
 
 
 def no_right(user: str, right: Right, table: str) -> str:

@@ -10,6 +10,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 
 from zkv.core.access.rules import AccessPolicy, AccessRules, Right
+from zkv.core.node.audit.tenant_log import TenantLog
+from zkv.core.protocol.audit_events import Outcome
 from zkv.errors import AccessDeniedError, Overloaded, Timeout, Unavailable, ZkvError
 from zkv.gateway import client_log
 from zkv.gateway.access.certificate import Certificate
@@ -18,6 +20,7 @@ from zkv.gateway.access.tls_connections import Accept, TlsConnections, accept_pl
 from zkv.gateway.background import until_multiple_s
 from zkv.gateway.connections.connection_limits import Connections
 from zkv.gateway.workers.links import Workers
+from zkv.net import machine
 from zkv.server.audit import AuditLog
 
 log = logging.getLogger("zkv")
@@ -76,6 +79,7 @@ class Access:
         self.workers = workers or Workers()
         self.workers.handlers["rules"] = self.await_version
         self.logins = Logins(options.audit, self.workers)
+        self.tenant_log = None if options.audit is None else TenantLog(options.audit.write, machine.monotonic_s)
         self.on_change: list[Callable[[], None]] = []  # called when the rules have changed
         self._read = read
         self.connections = Connections()
@@ -128,8 +132,8 @@ class Access:
         audit = self.options.audit
         if audit is not None and self.has_users and (right == Right.ADMIN or not is_permitted):
             event, user = "command" if is_permitted else "refused", login.user if login is not None else ""
-            where = tables[-1] or "the cluster"
-            audit.write(event, user, host, command=command, right=right, table=where)
+            where, outcome = tables[-1] or "the cluster", Outcome.PERMITTED if is_permitted else Outcome.REFUSED
+            audit.write(event, user, host, command=command, right=right, table=where, outcome=outcome)
         return is_permitted
 
     async def start(self) -> None:

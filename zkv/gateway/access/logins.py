@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from zkv.core.access.failed_logins import FailedLogins, network_of
 from zkv.core.access.rules import AccessRules
 from zkv.core.access.scram import LoginRefused, ServerLogin, Verifier, decoy_verifier, verifier_of
+from zkv.core.protocol.audit_events import Outcome
 from zkv.gateway import limits
 from zkv.gateway.workers.links import Workers
 from zkv.net import machine
@@ -205,7 +206,7 @@ class Logins:
 
     def _record(self, event: str, user: str, host: str) -> None:
         if self._audit is not None:
-            self._audit.write(event, user, host)
+            self._audit.write(event, user, host, outcome=Outcome.DONE if event == "login" else Outcome.REFUSED)
 
     async def _require_below_limit(self, host: str, user: str) -> None:
         """Raise LoginPostponed if the user has failed too often from this address, or if no login is possible now.

@@ -14,14 +14,13 @@ from zkv.core.formats.apps import app_of
 from zkv.core.formats.queues import DELIMITER
 from zkv.core.formats.tables import is_of_gateways
 from zkv.core.formats.tenant_spellings import split, stored_database
-from zkv.core.formats.tenants import tenant_of
+from zkv.core.formats.tenants import database_of, tenant_of
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS_TABLE
 from zkv.documents.store.operations.tenant_overview import namespaces_at
 from zkv.documents.store.operations.upkeep_duties import apps_with_tenants
 from zkv.errors import InvalidRequest, TooLarge
 from zkv.gateway.access.access import Access
-from zkv.gateway.access.caller import Caller
 from zkv.gateway.background import keep_running
 from zkv.gateway.dashboard import hot_keys
 from zkv.gateway.dashboard.documents import Documents
@@ -328,7 +327,9 @@ class Console:
 
     async def tenant(self, call: Call) -> Response:
         """Return the collections and the counts of jobs of the tenant with the query's `name`."""
-        return _json(await self._tenants.details(_open_app(call), call.query.get("name", "")))
+        app, name = _open_app(call), call.query.get("name", "")
+        call.caller.note_database(database_of(app, name), is_permitted=True)
+        return _json(await self._tenants.details(app, name))
 
     async def collection(self, call: Call) -> Response:
         """Return the number of documents and the indexes of a collection."""
@@ -397,12 +398,9 @@ class Console:
         self._rights(call, opened.database).require(call.route.right, opened)  # as each command
         return Documents(MongoCommands(self._mongo, call.login, call.request.host), namespace)
 
-    def _caller(self, call: Call) -> Caller:
-        return Caller(self._access, call.login, host=call.request.host, command=call.route.name)
-
     def _rights(self, call: Call, database: str = "") -> Rights:
         """With a `database`, a right on its tenant counts. Only a MongoDB command then checks the tenant's ID."""
-        caller = self._caller(call)
+        caller = call.caller
         return Rights(caller, Right.READ, tenant=tenant_for(caller, database))
 
     async def _collections(self, call: Call) -> list[Shown]:
@@ -414,7 +412,7 @@ class Console:
         found: list[Shown] = []
         listed = await commands("admin", {"listDatabases": 1, "nameOnly": True, "tenants": False})
         databases = [one["name"] for one in listed["databases"]]
-        databases += await run_async(self._client.ask, granted_databases(self._caller(call)))
+        databases += await run_async(self._client.ask, granted_databases(call.caller))
         named = stored_database(bytes_of(call.query.get("database", "")).decode(errors="replace"))
         if tenant_of(named) is not None and rights.may_some(Right.READ, named):
             databases.insert(0, named)

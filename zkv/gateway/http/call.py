@@ -8,6 +8,7 @@ from zkv.client.aio import AsyncClient, cache_of
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.client.cache.read_cache import MISS
 from zkv.core.client.request import READ, KeyRequest
+from zkv.core.formats.documents import DOCUMENTS
 from zkv.errors import AccessDeniedError, ZkvError
 from zkv.gateway.access.access import Access
 from zkv.gateway.access.caller import Caller
@@ -80,6 +81,11 @@ class Call:
         """Whether the cluster has users, so that other requests can come from other users."""
         return self._shared.access.has_users
 
+    @property
+    def caller(self) -> Caller:
+        """A Caller with this request's login, address and route, for the audit log."""
+        return Caller(self._shared.access, self.login, host=self.request.host, command=self.route.name)
+
     def may(self, right: Right, table: str) -> bool:
         """Whether the request's user has the right on the table. This neither opens the table nor raises."""
         return self._shared.access.permits(self.login, right, table)
@@ -130,6 +136,8 @@ class Call:
         assert self.route.right is (Right.READ if is_read else Right.WRITE), "the route has declared another right"
         if self._shared.access.has_users:  # else there is no login, and `confirm` needs no table
             self._open(Right.READ if is_read else Right.WRITE, request.table)
+            if request.table == DOCUMENTS:
+                self.caller.note_request(request)
         self.request.table = request.table
         request.keeps_headers = True
         if is_read and (found := cache_of(self._shared.client).answer(request)) is not MISS:
@@ -173,11 +181,11 @@ class Call:
     def _require(self, right: Right, table: str) -> None:
         access = self._shared.access
         if right is Right.ADMIN or not access.permits(self.login, right, table):  # then the audit log gets it
-            Caller(access, self.login, host=self.request.host, command=self.route.name).require(right, table)
+            self.caller.require(right, table)
 
     def _caller_client(self) -> AsyncClient:
         if self._client is None:
-            self._client = CallerClient(self._shared.client, self._check, self.budget())
+            self._client = CallerClient(self._shared.client, self._check, self.budget(), self.caller)
         return self._client
 
     def _check(self, uses: Sequence[Use]) -> None:

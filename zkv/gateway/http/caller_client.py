@@ -17,6 +17,7 @@ from zkv.core.client.transactions.snapshot_requests import SnapshotRequest
 from zkv.core.protocol.messages import CreateTable, DropTable
 from zkv.core.shard.atomic_batch import CheckVersion
 from zkv.errors import ZkvError
+from zkv.gateway.access.caller import Caller
 from zkv.gateway.http import limits
 from zkv.gateway.http.reply_budget import Budget
 from zkv.limits import VALUE_BYTES_MAX
@@ -64,7 +65,8 @@ class CallerClient(AsyncClient):
     """The client that an HTTP handler gets. It checks the user's rights, and limits the memory of reads.
 
     It sends its requests through the gateway's `client`. `check` raises ZkvError if the user may not use the tables
-    now. Each request is checked before it is sent, and a read is checked again when its result arrives.
+    now. Each request is checked before it is sent, and a read is checked again when its result arrives. `caller`
+    audits the requests that have passed.
 
     The values of reads that are in flight together count in `budget`. Once that is exceeded, queued reads fail without
     being sent. A read never loads a large value; its result has only the value's header.
@@ -73,10 +75,17 @@ class CallerClient(AsyncClient):
     that exceeds the budget is replaced by the error.
     """
 
-    def __init__(self, client: AsyncClient, check: Callable[[Sequence[Use]], None], budget: Budget) -> None:
+    def __init__(
+        self,
+        client: AsyncClient,
+        check: Callable[[Sequence[Use]], None],
+        budget: Budget,
+        caller: Caller,
+    ) -> None:
         self._timeout_ms, self._io = client._timeout_ms, client._io
         self._client = client
         self._check = check
+        self._caller = caller
         self._budget = budget
         self._loop = asyncio.get_running_loop()
         self._queued: deque[tuple[Request[Any], float, asyncio.Future[Any]]] = deque()  # with their deadlines
@@ -99,8 +108,9 @@ class CallerClient(AsyncClient):
             self._check(uses)
         except ZkvError as error:
             return _failed(self._loop.create_future(), error)
+        self._caller.note_request(request)
         if any(right is not Right.READ for right, _ in uses):
-            return self._client.ask(request, timeout_s=timeout_s)
+            return self._caller.audited(request, self._client.ask(request, timeout_s=timeout_s))
         if not self._sent:
             self._budget.release()
         result: asyncio.Future[T] = self._loop.create_future()

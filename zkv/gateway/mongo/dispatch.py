@@ -100,7 +100,11 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
             call.confirm()
         if wanted is not None:
             reply = reply | await concern_error(call, wanted)
+        if gateway.access.options.audit is not None:
+            _audit(call, None)
     except ZkvError as error:
+        if call is not None:
+            _audit(call, error)
         reply = error_reply(
             error, repetition_of(request), has_time_limit=call is not None and call.allowance.is_expired
         )
@@ -109,6 +113,13 @@ async def _run(gateway: Gateway, peer: Peer, request: Request) -> Reply:
         if time is not None and not call.is_repetition:  # the time of an earlier attempt's write is unknown
             reply.update(gateway.times.fields(time.time, time.earlier))
     return reply
+
+
+def _audit(call: Call, error: ZkvError | None) -> None:
+    """Log how an administrative command has ended, with the user or collection that it names."""
+    if call.declared.right in (Needs.ADMIN, Needs.ADMIN_CLUSTER):
+        name = call.command[call.name]
+        call.caller.note_end({"database": call.database, **({"name": name} if isinstance(name, str) else {})}, error)
 
 
 def _handle(call: Call) -> Awaitable[Reply]:

@@ -126,9 +126,16 @@ class Rights(Authority):
             self.confirm()
             return
         names = _names(namespace) if namespace is ALL_DOCUMENTS else _checked_names(namespace)
+        if self._caller.access.tenant_log is not None:
+            self._audit(right, namespace)
         if (tenant := self._granted(right, namespace)) is None:
             self._caller.require(right, *names)
         self.opened[tenant or namespace] = right
+
+    def _audit(self, right: Right, namespace: Namespace) -> None:
+        if namespace is ALL_DOCUMENTS or tenants.SEPARATOR in namespace.database:
+            database = None if namespace is ALL_DOCUMENTS else namespace.database
+            self._caller.note_database(database, is_permitted=self.may(right, namespace))
 
     def require_only(self, right: Right, namespace: Namespace) -> None:
         """Raise AccessDeniedError unless the user has the right. `least` does not apply, and nothing is remembered.

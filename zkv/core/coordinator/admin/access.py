@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from zkv.core.access.changes import without_secrets
-from zkv.core.access.rules import Right
+from zkv.core.coordinator.admin.audited_commands import AuditedCommands
 from zkv.core.coordinator.admin.users import UserRequests
-from zkv.core.coordinator.incoming_messages import AccessMessage, AdmittedMessage, ClientMessage
+from zkv.core.coordinator.incoming_messages import AccessMessage, ClientMessage
 from zkv.core.coordinator.nodes.liveness import Liveness
 from zkv.core.coordinator.nodes.policy_publisher import PolicyPublisher
 from zkv.core.coordinator.state.state import CoordinatorState
@@ -19,12 +19,9 @@ from zkv.core.protocol.access_messages import (
     UserRequest,
     request_id,
 )
-from zkv.core.protocol.client_access import ClientAccess, command_event
+from zkv.core.protocol.client_access import ClientAccess
 from zkv.core.protocol.coordinator_group import NodeAddresses, NotLeader
 from zkv.core.protocol.frames import RequestFrame
-from zkv.core.protocol.required_rights import MESSAGES
-from zkv.core.protocol.roles import ReportProgress
-from zkv.core.protocol.staging import RenewStaging
 from zkv.core.raft.ready import Rng
 
 NAMED_NODES_MAX: Final = 16
@@ -46,6 +43,7 @@ class CoordinatorAccess:
 
     def __init__(self, state: CoordinatorState, liveness: Liveness, users: UserRequests, rng: Rng) -> None:
         self.clients = ClientAccess(rng, lambda: liveness.now_ms / 1_000)
+        self.commands = AuditedCommands(self.clients.record)
         self.publisher = PolicyPublisher(liveness)
         self._state = state
         self._users = users
@@ -88,17 +86,6 @@ class CoordinatorAccess:
             nodes = sorted(self._state.map.nodes.values(), key=lambda node: (node.state, node.node))
             replies.append(NodeAddresses(tuple([node.address for node in nodes[:NAMED_NODES_MAX]])))
         return replies
-
-    def handled(self, source: bytes, message: AdmittedMessage, user: str) -> None:
-        """Record the message in the audit log if it is an administrative command that does more than read.
-
-        `user` is "" if the sender has an administrator's key.
-        """
-        only_reads = isinstance(message, m.PlanRequest | m.StatsRequest | RenewStaging | ReportProgress) or (
-            isinstance(message, m.DropTableById) and not message.table_id
-        )
-        if MESSAGES[type(message)] is Right.ADMIN and not only_reads:
-            self.clients.record(command_event(source, user, message))
 
     def _replies_of_follower(self, source: bytes, message: AccessMessage, leader: str) -> list[Message]:
         """Return the replies of a coordinator that does not lead: usually, it names the leader.

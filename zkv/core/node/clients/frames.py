@@ -5,6 +5,7 @@ from collections.abc import Callable, Container, Iterable
 from msgspec.structs import replace
 
 from zkv.core.message import Message
+from zkv.core.node.audit.node_audit import NodeAudit
 from zkv.core.node.clients.load_meter import LoadMeter
 from zkv.core.node.clients.slowed_users import SWEEP_MS, Delayed
 from zkv.core.node.clients.user_access import LOGGED_OUT, NOT_LOGGED_IN, UserAccess
@@ -14,6 +15,7 @@ from zkv.core.node.refusals import Refusal, frame_refusal
 from zkv.core.node.request_service import RequestService
 from zkv.core.node.times.peer_clocks import PeerClocks
 from zkv.core.protocol.access_messages import ClientRequest, Login, UserRequest
+from zkv.core.protocol.audit_events import Outcome
 from zkv.core.protocol.frames import (
     Forward,
     ForwardReply,
@@ -57,6 +59,7 @@ class ClientFrames:
     ) -> None:
         self.users: dict[bytes, str] = {}  # of each connection with requests in this turn; `run_turn` clears it
         self.meter: LoadMeter | None = None  # the process sets it
+        self.audit: NodeAudit | None = None  # likewise, if it has an audit log
         self._service = service
         self._follower = follower
         self._access = access
@@ -89,6 +92,8 @@ class ClientFrames:
             return None
         if not self._note_times(frame, (_THIS_NODE, origin)):
             return None
+        if self.audit is not None:
+            self.audit.note(group, ReplyRoute(_THIS_NODE, origin), "")
         return self._service.read_by_shortcut(group)
 
     def reply_to(self, frame: RequestFrame, map_version: int, values: GroupReply) -> ReplyFrame:
@@ -207,13 +212,15 @@ class ClientFrames:
             pinned = self._service.read_views.table_of(group) if isinstance(group, PinnedRequest) else None
             admitted = self._access.admitted(user, group, route.origin, pinned)
             if isinstance(admitted, Refusal):
+                if self.audit is not None and admitted.reason is Reason.ACCESS_DENIED:
+                    self.audit.note(group, route, user, Outcome.REFUSED)
                 self._refuse([group], route, admitted)
             elif isinstance(group, PauseWrites):
                 self._service.read_views.masked_table = self._access.masked_table(user)
-                self._submit(group, route, forward=forward)
+                self._submit(group, route, user, forward=forward)
                 self._service.read_views.masked_table = None
             else:
-                self._submit(admitted, route, forward=forward)
+                self._submit(admitted, route, user, forward=forward)
 
     def _admitted_page(self, route: ReplyRoute, group: ReadChanges, page: Changes) -> Changes | Refusal:
         user = self._pending.owners.of(route).user
@@ -243,7 +250,9 @@ class ClientFrames:
         for group in groups:
             self._service.refuse(group, route, refusal.reason, refusal.detail, retry_ms=refusal.retry_ms)
 
-    def _submit(self, group: Group, route: ReplyRoute, *, forward: bool) -> None:
+    def _submit(self, group: Group, route: ReplyRoute, user: str = "", *, forward: bool) -> None:
+        if self.audit is not None:
+            self.audit.note(group, route, user)
         shard_map = self._follower.map
         info = shard_map.shards.get(group.shard) if shard_map is not None else None
         self._service.submit(group, route, info, forward=forward)

@@ -5,6 +5,7 @@ from typing import Final
 from zkv.core.access.rules import CLUSTER, Right
 from zkv.core.access.scram import LoginRefused
 from zkv.gateway.access.access import Access
+from zkv.gateway.access.caller import Caller
 from zkv.gateway.access.logins import Login, LoginPostponed
 from zkv.gateway.redis.commands.registry import Command
 from zkv.gateway.redis.commands.required_rights import ANY_USER, INSPECT, LISTEN, MANAGE
@@ -100,6 +101,10 @@ class Rights:
         """Check that the client administers all databases, for the command `name`. Raises RedisError."""
         if self.access.has_users:
             self._require(Right.ADMIN, TABLES[:DATABASES], name)
+
+    def caller(self, command: str) -> Caller:
+        """Return this client as the audit log names it, for one command."""
+        return Caller(self.access, self.login, host=self._host, command=command)
 
     def may_read(self, database: int) -> bool:
         """Whether the client may read a database."""

@@ -187,7 +187,7 @@ def _client(session: Session) -> AsyncClient:
 async def _send(session: Session, client: AsyncClient, request: AdminRequest[None]) -> None:
     """Send a change after checking the right again: the client may have lost it during a wait."""
     session.rights.require(COMMANDS["acl|setuser"], session.database)
-    await client.ask(request)
+    await session.rights.caller("acl|setuser").audited(request, client.ask(request))
 
 
 def _error_reply(error: ZkvError) -> RedisError:

@@ -21,6 +21,7 @@ from zkv.core.client.users import requests
 from zkv.core.formats import tenants
 from zkv.documents.store.layout import keys
 from zkv.documents.store.operations.tenant_overview import read_overview, read_ranking
+from zkv.gateway.dashboard.tenants import _comparable
 from zkv.testing import Cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -216,3 +217,8 @@ def test_a_source_that_can_mean_two_tenants_is_refused(cluster: Cluster, shop: z
         assert source in send("collection", source="shop:busy.com.notes")["advice"]
     finally:
         dotted.drop()
+
+
+@pytest.mark.parametrize("typed", ["lodz", "DZ SON", "Łódź Søn", "ｌｏｄｚ"])  # noqa: RUF001  wide letters
+def test_a_name_is_found_as_people_type_it(typed: str) -> None:
+    assert _comparable(typed) in _comparable("Łódź  Søn")

@@ -143,11 +143,11 @@ def _word(letters: str, language: str) -> Word:
     if letters in _stop_words(language):
         return _stop_word(letters)
     stem = stemmer(language)(letters) if len(letters) <= STEMMED_LENGTH else letters
-    return Word(bare(stem or letters), _spelling(letters), False)
+    return Word(bare(stem or letters), spelling_of(letters), False)
 
 
 def _stop_word(letters: str) -> Word:
-    spelling = _spelling(letters)
+    spelling = spelling_of(letters)
     return Word(spelling + STOP, spelling, False)
 
 
@@ -155,7 +155,8 @@ def _as_it_is(letters: str) -> Word:
     return Word(letters, letters, False)
 
 
-def _spelling(letters: str) -> str:
+def spelling_of(letters: str) -> str:
+    """Return a result of `lower` as it is typed on a keyboard without accents."""
     return letters if letters.isascii() else bare(letters).translate(PLAIN)
 
 

@@ -2,13 +2,14 @@
 
 from functools import lru_cache
 from typing import Final
-from unicodedata import combining, normalize
 
 from zkv.client.aio import AsyncClient
 from zkv.client.runners import run_async
 from zkv.client.tenants.context import name_text
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats.tenant_spellings import combined
+from zkv.documents.search.letters import lower
+from zkv.documents.search.words import spelling_of
 from zkv.documents.store.operations import tenant_overview
 from zkv.documents.store.operations.tenant_overview import ORDERS, Ranking, Summary
 from zkv.errors import InvalidRequest
@@ -32,11 +33,11 @@ class Tenants:
     async def page(self, app: str, search: str, order: str, cursor: str | None) -> Shown:
         """Return the next tenants whose names contain `search`, and the `total` of such tenants.
 
-        The search ignores case, accents and the spaces around it.
+        The search ignores case and accents as that of documents does, and the number of spaces.
         """
         if order not in ORDERS:
             raise InvalidRequest(f"sort must be one of {', '.join(ORDERS)}")
-        start, text = a.number(cursor, "the cursor") or 0, _comparable(_name_in(search).strip())
+        start, text = a.number(cursor, "the cursor") or 0, _comparable(_name_in(search))
         ranking, end = await self._ranking_of(app, order).get(), start + limits.CONSOLE_PAGE_ITEMS
         matches = (lambda one: text in _comparable(one.name)) if text else None
         found = (await run_async(self._ask, tenant_overview.read_overview(ranking, start, end, matches)))._asdict()
@@ -64,7 +65,7 @@ def _listed(one: Summary) -> Shown:
 
 
 def _comparable(text: str) -> str:
-    return "".join([one for one in normalize("NFKD", text).casefold() if not combining(one)])
+    return " ".join(spelling_of(lower(text, "")).split())
 
 
 def _line(name: str) -> str:

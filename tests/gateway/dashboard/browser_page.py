@@ -1,5 +1,7 @@
-"""Drives the console in Chromium as a user would."""
+"""Drives the console in Chromium as a user would. If ZKV_CONSOLE_PICTURES names a directory, screenshots go there."""
 
+import os
+from pathlib import Path
 from typing import Any
 
 from tests.cluster.waits import wait_until
@@ -13,9 +15,19 @@ class Page:
     def __init__(self, browser: Any, port: int, user: str, within_s: float = 60) -> None:
         self.browser = browser
         self._within_s = within_s
+        browser.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})
         browser.set_window_size(1400, 900)
         browser.get(f"http://{user}:{user * 2}@127.0.0.1:{port}/")
         self.find("#user", user)
+
+    def as_phone(self) -> None:
+        """A window cannot be as narrow as a phone."""
+        screen = {"width": 390, "height": 760, "deviceScaleFactor": 1, "mobile": False}
+        self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", screen)
+
+    def photograph(self, name: str) -> None:
+        if directory := os.environ.get("ZKV_CONSOLE_PICTURES"):
+            self.browser.save_screenshot(Path(directory, f"console-{name}.png"))
 
     def all(self, selector: str, text: str = "") -> list[Any]:
         script = "return [...document.querySelectorAll(arguments[0])].filter(one => one.checkVisibility() && one.textContent.includes(arguments[1]))"  # noqa: E501

@@ -1,12 +1,10 @@
 """The console in Chromium during outages, with the jobs and names of tenants, and when the user changes the page.
 
-The tests share one cluster and one browser. If ZKV_CONSOLE_PICTURES names a directory, they save screenshots there.
+The tests share one cluster and one browser.
 """
 
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -81,11 +79,6 @@ def killed(cluster: Cluster, *names: str) -> Iterator[None]:
         cluster.wait_until_whole()
 
 
-def photograph(page: Page, name: str) -> None:
-    if directory := os.environ.get("ZKV_CONSOLE_PICTURES"):
-        page.browser.save_screenshot(Path(directory, f"console-{name}.png"))
-
-
 def total(page: Page, name: str) -> str:
     return page.texts("#totals dd")[page.texts("#totals dt").index(name)]
 
@@ -95,7 +88,7 @@ def wait_until_current(page: Page) -> None:
 
 
 def find_among_queues(page: Page, text: str) -> None:
-    """The overview reads the queues only twice a minute, so this makes each read due at once."""
+    """The overview reads the queues only every few seconds, so this makes each read due at once."""
     hurry = "parts.forEach(part => { if (part.read) part.dueAt = 0; })"
     wait_until(lambda: page.browser.execute_script(hurry) or page.all("#dead-counts li", text), text, within_s=60)
 
@@ -140,7 +133,7 @@ def test_one_of_three_dead_jobs_of_a_tenant_is_retried(page: Page, desk: zkv.App
     page.find("#to-jobs").click()
     page.find("#job-progress", "4 jobs")
     assert sorted(page.texts("#job-list .tenant")) == [TENANT] * 3 + ["acme"]
-    photograph(page, "jobs")
+    page.photograph("jobs")
 
     open_tenant(page)
     page.find("#tenant a", "send_reply").click()
@@ -149,7 +142,7 @@ def test_one_of_three_dead_jobs_of_a_tenant_is_retried(page: Page, desk: zkv.App
     page.find("dialog h2", f"of the tenant {TENANT}")
     page.find("dialog .traceback", "in send_reply")
     page.find("dialog pre.json", '"ticket": 1002')
-    photograph(page, "traceback")
+    page.photograph("traceback")
     page.find("dialog button", "Close").click()
     press(1002, "Retry")
     page.find("#job-progress", "2 jobs")
@@ -187,7 +180,7 @@ def test_searches_take_what_users_type_or_say_what_to_write(page: Page) -> None:
     page.type("#search", "1003\n")
     page.find("#data .reading.missing", "such as {_id: 1003}")
     assert page.texts("#progress") == [""]
-    photograph(page, "filter")
+    page.photograph("filter")
 
 
 def test_dialogs_close_with_their_page_and_keep_what_was_typed(page: Page) -> None:
@@ -196,7 +189,7 @@ def test_dialogs_close_with_their_page_and_keep_what_was_typed(page: Page) -> No
 
     open_tickets(page)
     page.find("#new").click()
-    page.browser.back()
+    page.browser.execute_script("history.go(-2)")
     page.find("#tenant h2", TENANT)
     assert page.all("dialog") == []
 
@@ -240,7 +233,7 @@ def test_tenants_have_their_plain_names_and_the_overview_names_a_paused_queue(pa
     page.find("#items a", "1001").click()
     page.find("#detail h2", "1001")
     assert "%" not in page.find("#data").text
-    photograph(page, "data")
+    page.photograph("data")
     desk.pause("default")
     try:
         page.find("#to-overview").click()
@@ -263,18 +256,18 @@ def test_live_changes_show_only_the_writes_of_the_tenant(page: Page, desk: zkv.A
 def test_a_frozen_gateway_leaves_nothing_green(page: Page, cluster: Cluster) -> None:
     page.find("#nodes .good", "up")
     wait_until_current(page)
-    photograph(page, "healthy")
+    page.photograph("healthy")
     cluster.pause("gateway1")
     try:
-        page.find("#connection.bad", " s old")
+        page.find("#headline.bad", " s old")
         page.find("section:has(#nodes) .reading.old", " s old")
         page.find("section:has(#events) .reading.old", " s old")
         assert page.all(".good") == page.all(".is-old .good")
         assert page.browser.title == "(?) zkv"
-        photograph(page, "frozen")
+        page.photograph("frozen")
     finally:
         cluster.resume("gateway1")
-    page.find("#connection.good", "live")
+    page.find("#headline:not(.bad)", "The cluster serves")
     wait_until_current(page)
 
 
@@ -287,16 +280,20 @@ def test_without_a_majority_nothing_counts_as_zero_and_each_page_recovers(page: 
         assert page.all("#collections a") == []
         page.find("#to-overview").click()
         page.find("#warnings li", "node2")
+        page.find("#headline.bad", "The cluster does not serve: no shard has a leader")
+        page.find("#nodes td.quiet", "was ")
+        assert not any(text[0].isdigit() for text in page.texts("#read-p99, #write-p99"))
         wait_until(lambda: total(page, "keys") == "unknown", "the count of keys is unknown")
         assert (total(page, "nodes up"), total(page, "disk")[0]) == ("1 of 3", "≥")
         find_among_queues(page, "could not be read")
         page.find("#gateways-unknown")
+        page.find("#tasks-unknown")
         page.find("#warnings li", "at the last successful check, app desk has new dead letters")
-        photograph(page, "outage")
+        page.photograph("outage")
         page.find("#to-tenants").click()
         page.find("#tenants .reading.missing")
         assert page.texts("#tenant-total, #tenant-progress, #no-apps") == ["", ""]
-        photograph(page, "outage-tenants")
+        page.photograph("outage-tenants")
     page.find("#tenant-total", f"{FURTHER_TENANTS + 2} in all")
     page.find("#to-overview").click()
     wait_until(lambda: total(page, "nodes up") == "3 of 3" and total(page, "keys")[0] not in "u≥", "all is counted")
@@ -307,8 +304,10 @@ def test_a_stopped_cluster_leaves_no_node_green(page: Page, cluster: Cluster) ->
     page.find("#nodes .good", "up")
     with killed(cluster, *cluster.names):
         wait_until(lambda: page.texts("#nodes .state.bad") == ["silent"] * 3, "no node is green")
+        page.find("#headline.bad", "The cluster does not serve: no node answers")
+        page.photograph("stopped")
         page.find("#events td.bad", "no leading coordinator answers")
         page.find("#hot-note", "without node1, node2, node3")
         assert [total(page, name) for name in ("nodes up", "keys", "disk")] == ["0 of 3", "unknown", "unknown"]
-    page.find("#connection.good", "live")
+    page.find("#headline:not(.bad)", "The cluster serves")
     wait_until(lambda: len(page.all("#nodes .good")) == 3, "the nodes are up")

@@ -58,6 +58,7 @@ def test_queues_and_their_dead_letters(cluster: Cluster, browser: Any) -> None:
         wait_until(lambda page=page: not page.all("#more-queues"), "all tables are read")
         assert cells(page, "#queue-list tr") == queues
     page.find("#queue-list a", MARKUP).click()
+    page.find("#to-letters").click()
     page.find("#letters .foot", "55 dead letters")
     letters = cells(page, "#letters tbody tr")
     assert {tuple(row[2:]) for row in letters} == {("1", MARKUP, "")}

@@ -79,5 +79,6 @@ def test_page_is_complete_and_sets_data_only_as_text() -> None:
     )
     assert set(re.findall(r"https?://[^\"'\s]+", document)) == {"http://www.w3.org/2000/svg"}
     used = set(re.findall(r'\$\("([\w-]+)"\)', document))
-    only_named = {"overview", "to-overview", "queues", "selected", "tenant", "user"}  # by the style, or a list of pages
+    only_named = {"overview", "selected", "tenant", "user"}  # by the style, or a list of pages
+    only_named |= {f"to-{name}" for name in ("overview", "data", "queues", "tenants")}
     assert used | only_named == set(re.findall(r' id="([\w-]+)"', document))

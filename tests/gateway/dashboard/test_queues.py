@@ -176,3 +176,31 @@ def test_users_see_only_the_queues_of_their_apps(monkeypatch: pytest.MonkeyPatch
         assert get(gateway, path, "one", source=blog, **query).status == 403
         assert get(gateway, path, "part", source=shop, **query).status == 403
     assert get(gateway, "item", "one", source=shop, name=foreign).status == 400
+
+
+def test_a_plain_queue_lists_its_jobs_in_pages_and_by_state() -> None:
+    gateway, rows = MemoryGateway(), QueueRows("queues", "mail")
+    ready, dead = store_jobs(gateway, "mail", "ready", 25), store_jobs(gateway, "mail", "dead", 1)
+    *claimed, expired = store_jobs(gateway, "mail", "held", 12)
+    store_jobs(gateway, "other", "ready", 1)
+    for job_id in claimed:
+        gateway.cluster.store(rows.held_key(job_id) + b"/lease", b"", "queues")
+    for due_ms, job_id in (0, "due"), (60_000, "later"):
+        gateway.cluster.store(rows.timed_key(due_ms, job_id), Record(job_id, note="1500").encode(), "queues")
+    gateway.cluster.store(b"mail/ready/foreign", b"\xc1", "queues")
+    by_state = {
+        "claimed": claimed,
+        "ready": [expired, *ready, "mail/ready/foreign", "due"],
+        "delayed": ["later"],
+        "dead": dead,
+    }
+
+    def listed(**query: str) -> list[Any]:
+        return [job for page in pages_of(gateway, "jobs", queue="mail", **query) for job in page]
+
+    assert [(job["state"], job["id"]) for job in listed()] == [(s, one) for s, ids in by_state.items() for one in ids]
+    assert {state: [job["id"] for job in listed(state=state)] for state in by_state} == by_state
+    assert (listed()[0]["preview"], listed(state="delayed")[0]["due_at"]) == ('{"to":"ada"}', 1.5)
+    assert {use for use, _ in gateway.cluster.used} == {"read"}
+    wrong = [{"state": "queued"}, {"cursor": "x"}, {"task": "send"}, {"tenant": "acme"}]
+    assert [get(gateway, "jobs", queue="mail", **query).status for query in wrong] == [400] * 4

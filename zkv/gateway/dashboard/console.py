@@ -24,6 +24,7 @@ from zkv.gateway.access.access import Access
 from zkv.gateway.background import keep_running
 from zkv.gateway.dashboard import hot_keys
 from zkv.gateway.dashboard.documents import Documents
+from zkv.gateway.dashboard.headline import Headline, headline_of
 from zkv.gateway.dashboard.history import History
 from zkv.gateway.dashboard.jobs import BulkChange, JobChange, Jobs, PauseChange
 from zkv.gateway.dashboard.mongo_commands import MongoCommands
@@ -62,6 +63,7 @@ _SOURCE: Final = ("kind", "source")
 _QUEUE: Final = ("source", "queue")
 _JOBS: Final = (*_QUEUE, "task", "state", "tenant")
 _LOOK_AGE_S: Final = 2.0  # requests for events or dead letters within this time share one look at the cluster
+_HEADLINE_AGE_S: Final = 1.0
 _OWNERS_SHOWN: Final = 15
 _edit = a.decoder(Edit)
 _letter_change = a.decoder(LetterChange)
@@ -89,6 +91,7 @@ class Console:
         self.statuses = shared_statuses(client)
         self._siblings = siblings
         self._load = SharedResult(self._read_load, _LOOK_AGE_S)
+        self._headline = SharedResult(self._read_headline, _HEADLINE_AGE_S)
         self._history = History()
         self._tenants = Tenants(client)
         self._events = RecentEvents(self._read_state)
@@ -102,6 +105,7 @@ class Console:
         get, read = partial(Route, "GET"), partial(Route, "GET", right=Right.READ)
         item = "/v1/console/item"
         return [
+            get("/v1/console/headline", self.headline, Needs.LOGIN, "Whether the cluster serves, and its role."),
             get("/v1/console/sources", self.sources, Needs.LOGIN, "The tables and Redis databases."),
             get("/v1/console/collections", self.collections, Needs.LOGIN, "The collections.", query=("database",)),
             get("/v1/console/hot-keys", self.hot_keys, Needs.LOGIN, "The most requested keys that the user may read."),
@@ -184,6 +188,15 @@ class Console:
             task.cancel()
         if self._own_redis is not None:
             await self._own_redis.stop()
+
+    async def headline(self, call: Call) -> Response:
+        """Return the fields of the cluster's Headline."""
+        del call
+        return _json((await self._headline.get())._asdict())
+
+    async def _read_headline(self) -> Headline:
+        statuses, snapshot = await self.statuses.get(), await self._client.shard_map()
+        return await asyncio.to_thread(lambda: headline_of(state_of(statuses, snapshot)))  # there can be many shards
 
     async def sources(self, call: Call) -> Response:
         """List the tables and Redis databases that the user may read, and say which the user may change.
@@ -293,9 +306,10 @@ class Console:
         return _json(await _open_queues(call).activity(call.query.get("queue", "")))
 
     async def jobs(self, call: Call) -> Response:
-        """List the next jobs of a queue of tasks, and say whether the user may change them."""
-        page = await _open_jobs(call).page(call.query.get("cursor"))
-        return _json({**page, "may_write": _may_use(call, Right.WRITE, call.query["source"])})
+        """List the next jobs of a queue, and say whether the user may change them."""
+        get = call.query.get
+        page = await _open_queues(call).job_page(get("queue", ""), *map(get, ("task", "state", "tenant", "cursor")))
+        return _json({**page, "may_write": _may_use(call, Right.WRITE, get("source", "queues"))})
 
     async def change_jobs(self, call: Call) -> Response:
         """Apply the BulkChange in the request's body to one batch of jobs."""

@@ -53,6 +53,7 @@ class History:
         """Add a point with the rates since the previous statuses, and drop the points that have become too old.
 
         No point is added unless some node has answered both times. A node that has restarted counts from zero.
+        A point without requests has no latency, although the nodes still report an older one.
         """
         nodes = {
             name: msgspec.convert(one, _Node) for name, one in answers.items() if one and one.get("role") == "node"
@@ -61,7 +62,9 @@ class History:
         if pairs and now_s > self._last_s:
             reads = sum([_growth(before.reads, node.reads) for before, node in pairs]) / (now_s - self._last_s)
             writes = sum([_growth(before.writes, node.writes) for before, node in pairs]) / (now_s - self._last_s)
-            slowest = [_highest_p99_ms(nodes, name) for name in ("read", "write")]
+            slowest = [
+                _highest_p99_ms(nodes, name) if rate else None for name, rate in (("read", reads), ("write", writes))
+            ]
             self._points.append(Point(now_s, round(reads, 1), round(writes, 1), *slowest))
         self._last, self._last_s = nodes, now_s
         while self._points and self._points[0].at_s < now_s - limits.CONSOLE_HISTORY_S:
@@ -81,6 +84,6 @@ def _growth(before: int, now: int) -> int:
 
 
 def _highest_p99_ms(nodes: Mapping[str, _Node], name: str) -> float | None:
-    """Returns None if no node has measured such a request."""
+    """Returns None if no node has measured such a request in the last minute."""
     found = [node.latencies.get(name, LatencySummary()).p99_ms for node in nodes.values()]
     return max([ms for ms in found if ms is not None], default=None)

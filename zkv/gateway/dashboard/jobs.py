@@ -25,7 +25,7 @@ from zkv.net import machine
 
 T = TypeVar("T")
 _Batch: TypeAlias = Steps[tuple[list[T], str | None]]  # items, and the cursor for further ones
-_PAGE_JOBS: Final = 10  # their bodies, of up to VALUE_BYTES_MAX each, must fit into REPLY_BYTES_MAX together
+PAGE_JOBS: Final = 10  # their bodies, of up to VALUE_BYTES_MAX each, must fit into REPLY_BYTES_MAX together
 
 
 class JobChange(msgspec.Struct, forbid_unknown_fields=True):
@@ -99,7 +99,7 @@ class Jobs:
 
 
 def _page_of(part: TaskRows, chosen: JobFilter, cursor: str | None) -> _Batch[Shown]:
-    page = yield from list_jobs(part, chosen, cursor, _PAGE_JOBS)
+    page = yield from list_jobs(part, chosen, cursor, PAGE_JOBS)
     dead = [job for job in page.jobs if job.state == "dead"]
     letters = yield from concurrently([read_letter(part, job._stored_id) for job in dead])
     by_id = {job._stored_id: letter for job, letter in zip(dead, letters, strict=True)}

@@ -10,6 +10,7 @@ from zkv.gateway.http import limits
 from zkv.monitoring.cluster_state import ClusterState, Row, ring_share, short_range
 from zkv.monitoring.explanations import Explanations
 from zkv.monitoring.problems import problems
+from zkv.monitoring.process_status import NodeStatus
 from zkv.monitoring.standby import role_text
 from zkv.monitoring.task_problems import task_problems
 from zkv.net import machine
@@ -69,7 +70,7 @@ def picture_of(state: ClusterState) -> Picture:
         "gathered": Explanations(state).gathering(state.map.nodes),
         "role": role_text(state),
         "backup_ages_s": _backup_ages_s(state),
-        "nodes": [_selected(row, _NODE) | {"conditions": _conditions(state, row)} for row in state.node_rows()],
+        "nodes": [_node(state, row) for row in state.node_rows()],
         "coordinators": state.coordinator_rows(),
         "gateways": state.gateway_rows(),
         "has_all_gateways": state.gateways is not None and not state.has_only_own_gateway,
@@ -109,6 +110,16 @@ def _backup_ages_s(state: ClusterState) -> dict[str, int] | None:
 
 def _selected(row: Row, names: tuple[str, ...]) -> Row:
     return {name: row[name] for name in names}
+
+
+def _node(state: ClusterState, row: Row) -> Row:
+    """A node reports the latencies of a minute. They are old if it has measured none lately, or if no shard serves."""
+    status = state.statuses.get(str(row["id"]), NodeStatus())
+    serves = any(map(state.live.leader, state.map.shards.values()))
+    old = [
+        f"{name}_p99_ms" for name, latency in status.latencies.items() if latency.latest_p50_ms is None or not serves
+    ]
+    return _selected(row, _NODE) | {"conditions": _conditions(state, row), "old": [one for one in _NODE if one in old]}
 
 
 def _conditions(state: ClusterState, row: Row) -> list[str]:

@@ -12,7 +12,7 @@ const CHANGES_QUIET_MS = 5_000; // a stream without changes sends an empty list 
 let tables = []; // and Redis databases
 let collections = [];
 let dataQuery = null; // of the page's address
-let place = {}; // what is shown: `source`, `search`, `name`
+let place = {}; // what is shown: `source`, `search`, `name`, and the search `within` a Redis key
 let feed = null;
 
 const findSource = (kind, name) => [...tables, ...collections].find(one => one.kind === kind && one.source === name);
@@ -38,9 +38,7 @@ function listed(item) {
 function updateListed(name, item) {
   const line = feed ? null : [...$("items").querySelectorAll("a")].find(link => link.itemName === name)?.parentElement;
   if (!line) return;
-  const hadFocus = line.contains(document.activeElement), fresh = item && listed({preview: textOf(item)?.slice(0, 200), ...item});
-  if (fresh) line.replaceWith(fresh); else line.remove();
-  if (hadFocus) fresh?.firstChild.focus();
+  if (item) line.replaceWith(listed({preview: textOf(item)?.slice(0, 200), ...item})); else line.remove();
   pager.describe();
 }
 
@@ -121,18 +119,18 @@ function readSources(named) {
 
 function showSources() {
   const titleOf = one => one.tenant ? ["Tenant ", element("span", one.tenant)] : KINDS[one.kind].title;
-  const groupsOf = some => [...Map.groupBy(some, one => one.tenant ? "tenant" : one.kind).values()];
+  const groupsOf = some => [...Map.groupBy(some, one => one.tenant ? `tenant ${one.tenant}` : one.kind).values()];
   const link = one => element("a", one.collection ?? sourceLabel(one), "", {href: dataLink(one), title: sourceLabel(one)});
   for (const [box, some] of [[$("tables"), tables], [$("collections"), collections]]) {
     box.replaceChildren(...groupsOf(some).flatMap(group => [element("h3", titleOf(group[0])), ...group.map(link)]));
   }
   $("source").replaceChildren(...groupsOf([...tables, ...collections]).map(group =>
-    element("optgroup", group.map(one => element("option", sourceLabel(one), "", {value: dataLink(one)})), "", {label: KINDS[group[0].kind].title})));
+    element("optgroup", group.map(one => option(sourceLabel(one), dataLink(one))), "", {label: KINDS[group[0].kind].title})));
   showPlace();
 }
 
 function go(changes) {
-  location.hash = dataLink({...place.source, search: place.search, name: place.name, ...changes});
+  return visit(dataLink({...place.source, search: place.search, name: place.name, within: "name" in changes ? null : place.within, ...changes}));
 }
 
 /** The source that the address names. Until the gateway has listed it, the name of its tenant and the user's right are unknown. */
@@ -153,7 +151,7 @@ function showData(query, isEntered) {
 
 function showPlace() {
   const before = place, source = namedSource(), hasNone = tablesPart.readAt !== null && collectionsPart.readAt !== null;
-  place = {source, search: dataQuery.get("search") ?? "", name: dataQuery.get("name")};
+  place = {source, search: dataQuery.get("search") ?? "", name: dataQuery.get("name"), within: dataQuery.get("within") ?? ""};
   $("searching").hidden = !source;
   $("follow").hidden = !source;
   $("new").hidden = !source?.may_write;
@@ -169,15 +167,14 @@ function showPlace() {
     search();
   }
   const hasOtherRight = !isOther && Boolean(before.source.may_write) !== Boolean(source.may_write) && !hasDraft($("detail"));
-  if (isOther || before.name !== place.name || hasOtherRight) showItem(source, place.name);
-  $("to-data").href = dataLink({...source, search: place.search, name: place.name});
+  if (isOther || before.name !== place.name || before.within !== place.within || hasOtherRight) showItem(source, place.name);
 }
 
 $("searching").addEventListener("submit", event => {
   event.preventDefault();
   if ($("search").value === place.search) search(); else go({search: $("search").value});
 });
-$("source").addEventListener("change", () => { location.hash = $("source").value; });
+$("source").addEventListener("change", () => visit($("source").value));
 $("follow").addEventListener("click", () => feed ? search() : follow());
-$("new").addEventListener("click", async () => await mayLeave($("detail")) && (showItem(place.source, place.name), createItem(place.source)));
+opening($("new"), "new", () => afterDraft(() => (showItem(place.source, place.name), createItem(place.source))));
 $("to-list").addEventListener("click", () => go({name: null}));

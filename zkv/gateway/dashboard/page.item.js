@@ -33,10 +33,11 @@ function field(label, name, properties) {
  * A JSON value opens formatted, unless `isFormatted` says that the gateway has laid it out already.
  * After a conflict, the form shows what `reread` returns, and keeps the draft. The next `save` overwrites that.
  */
-function editor({item, fields = [], hint, save, reread, saved, cancel, isFormatted}) {
+function editor({item, fields = [], hint, placeholder = "", save, reread, saved, cancel, isFormatted}) {
   let seen = item.seen;
-  const area = element("textarea", "", "", {...PLAIN_INPUT, defaultValue: textOf(item) ?? "", readOnly: !save, hidden: item.value == null, ariaLabel: "Value"});
+  const area = element("textarea", "", "", {...PLAIN_INPUT, placeholder, defaultValue: textOf(item) ?? "", readOnly: !save, hidden: item.value == null, ariaLabel: "Value"});
   const problem = element("div", "", "problem", {role: "alert"}), submit = element("button", "Save", "primary", {title: "Ctrl+Enter"});
+  area.dataset.focus = submit.dataset.focus = "value";
   const foot = element("div", [element("span", item.fixed ?? (save && hint), "quiet"), cancel && button(save ? "Cancel" : "Close", cancel), save && submit], "bar foot");
   const form = element("form", [...fields, ...isFormatted ? [area] : withJsonView(area), problem, foot], "editor");
   const review = () => { submit.disabled = !fields.length && seen === item.seen && Boolean(seen) && area.value === area.defaultValue; };
@@ -69,7 +70,7 @@ function editor({item, fields = [], hint, save, reread, saved, cancel, isFormatt
 
 function editorIn(dialog, options) {
   const saved = answer => { closeDialog(dialog); options.saved(answer); };
-  return editor({...options, saved, cancel: () => closeDialog(dialog)});
+  return editor({...options, saved, cancel: () => dismiss(dialog)});
 }
 
 function editInDialog(title, options) {
@@ -78,8 +79,6 @@ function editInDialog(title, options) {
   focusEditor(dialog);
   return dialog;
 }
-
-const focusEditor = dialog => [...dialog.querySelectorAll(".editor :is(input, textarea, button)")].find(one => one.checkVisibility())?.focus();
 
 /** The dialog opens at once with the `known` elements. `optionsOf` gets the item that `read` finds, and returns those of its editor. */
 function readInDialog(title, known, read, missing, optionsOf) {
@@ -90,6 +89,7 @@ function readInDialog(title, known, read, missing, optionsOf) {
     if (item) foot.remove();
     focusEditor(dialog);
   });
+  return dialog;
 }
 
 /** Ask, and delete what the user has seen. If that has changed, ask again. `isStable` false: its name can mean another by then. */
@@ -105,6 +105,9 @@ async function remove(source, title, label, edit, isStable = true) {
 }
 
 // The selected item ---------------------------------------------------------------------------------------------------
+
+/** Call `act` at once, or when the user has agreed to lose the draft. */
+const afterDraft = act => hasDraft($("detail")) ? mayLeave($("detail")).then(isAllowed => isAllowed && act()) : act();
 
 function showItem(source, name) {
   $("data").classList.toggle("has-item", name != null);
@@ -133,8 +136,8 @@ function showEditor(source, name, item) {
   ];
   $("detail").replaceChildren(
     element("div", [
-      stored("h2", label), button("Reload", async () => await mayLeave($("detail")) && reload()),
-      source.may_write && hasTtl && button("TTL", async () => await mayLeave($("detail")) && editTtl(source, item, reload)),
+      stored("h2", label), button("Reload", () => afterDraft(reload)),
+      source.may_write && hasTtl && opening(button("TTL"), "ttl", () => afterDraft(() => editTtl(source, item, reload))),
       source.may_write && button("Delete", erase, "danger"),
     ], "bar"),
     element("div", facts.filter(Boolean).map(fact => element("span", fact)), "facts"),
@@ -147,7 +150,7 @@ function showEditor(source, name, item) {
 
 /** It changes no content, so a Redis key that others keep writing gets its TTL too. */
 function editTtl(source, item, saved) {
-  editInDialog("Set the TTL", {
+  return editInDialog("Set the TTL", {
     item: {}, fields: [field("TTL", "ttl", {placeholder: TTL_EXAMPLES, required: true})], saved,
     save: (_, __, {ttl}) => write(source, {action: "expire", name: item.name, seen: source.kind === "redis" ? "any" : item.seen, ttl: ttl.value.trim()}),
   });
@@ -175,35 +178,32 @@ function createItem(source) {
     dialog.querySelector("textarea").placeholder = type?.hint ?? type?.value ?? type?.name ?? "value";
   };
   choice.onchange();
+  return dialog;
 }
 
 // The elements of a Redis key -----------------------------------------------------------------------------------------
 
-let elementSearch = {of: "", text: ""}; // it stays while the same key is read again
-
 function elementList(source, item, reload) {
-  const type = TYPES[item.type], of = dataLink({...source, name: item.name});
-  const input = element("input", "", "stored", {...PLAIN_INPUT, placeholder: type.search, ariaLabel: type.search, value: elementSearch.of === of ? elementSearch.text : ""});
+  const type = TYPES[item.type], search = place.within;
+  const input = element("input", "", "stored", {...PLAIN_INPUT, placeholder: type.search, ariaLabel: type.search, value: search});
   const add = () => editInDialog(`Add ${type.one === "entry" || type.one === "element" ? "an" : "a"} ${type.one}`, {
-    item: {value: "", seen: ""}, fields: type.isNamed ? [field(type.name, "element", {})] : [], hint: type.hint ?? ESCAPES_HINT, saved: reload,
+    item: {value: "", seen: ""}, fields: type.isNamed ? [field(type.name, "element", {})] : [], hint: type.hint ?? ESCAPES_HINT, saved: reload, placeholder: type.value ?? type.name,
     save: (value, seen, form) => write(source, {action: "set", name: item.name, seen, value, element: form.element?.value ?? ""}),
-  }).querySelector("textarea").placeholder = type.value ?? type.name;
-  const form = element("form", [input, element("button", "Search"), source.may_write && button("Add", add)]);
+  });
+  const form = element("form", [input, element("button", "Search"), source.may_write && opening(button("Add"), "add", add)]);
   const body = element("tbody"), status = element("span", "", "quiet"), more = button("");
   const head = element("thead", element("tr", [element("th", type.name, "", {colSpan: type.value ? 1 : 2}), type.value && element("th", type.value), element("th")]));
   const list = element("div", [element("div", element("table", [head, body]), "scroll"), element("div", [status, more], "bar foot")], "content");
+  body.dataset.name = "elements";
   const pages = new Pager(body, status, more, type.one, type.many, one => elementRow(source, item, one, reload));
-  const begin = first => {
-    const search = input.value;
-    elementSearch = {of, text: search};
-    pages.begin(`${of} ${search}`, async (get, cursor) => {
-      const answer = first && !search && !cursor ? {item: first} : await readItem(get, source, item.name, {search, cursor});
-      if (answer.item?.problem) return {detail: answer.item.problem, status: 400};
-      return answer.detail ? answer : {items: answer.item?.elements ?? [], cursor: answer.item?.cursor};
-    });
-  };
-  form.onsubmit = event => { event.preventDefault(); begin(); };
-  begin(item);
+  let first = search ? null : item; // it has the first page
+  pages.begin(dataLink({...source, name: item.name, within: search}), async (get, cursor) => {
+    const answer = first ? {item: first} : await readItem(get, source, item.name, {search, cursor});
+    first = null;
+    if (answer.item?.problem) return {detail: answer.item.problem, status: 400};
+    return answer.detail ? answer : {items: answer.item?.elements ?? [], cursor: answer.item?.cursor};
+  });
+  form.onsubmit = event => { event.preventDefault(); go({within: input.value}) || reload(); };
   return [form, list];
 }
 
@@ -214,14 +214,13 @@ function elementRow(source, item, one, reload) {
     hint: item.type === "zset" ? "The score." : ESCAPES_HINT, saved: reload, reread: () => read(ask),
     save: source.may_write && !found.fixed && item.type !== "stream" && ((value, seen) => write(source, {action: "set", ...part, seen, value})),
   }));
-  const erase = async event => {
-    event.stopPropagation();
+  const erase = async () => {
     const text = item.type === "list" ? `${label}: ${one.preview}` : label;
     if (await remove(source, `Delete this ${type.one}?`, text, {...part, seen: one.seen}, item.type !== "list")) reload();
   };
   const hasName = one.name != null, cross = Object.assign(button("✕", erase), {ariaLabel: `Delete this ${type.one}`});
   return element("tr", [
-    element("td", stored(hasName ? "button" : "span", label), "", {colSpan: type.value ? 1 : 2}), type.value && stored("td", one.preview),
+    element("td", hasName ? opening(stored("button", label), `element:${one.name}`, open) : stored("span", label), "", {colSpan: type.value ? 1 : 2}), type.value && stored("td", one.preview),
     element("td", hasName && source.may_write && cross),
-  ], hasName && "opens", hasName && {onclick: open});
+  ], hasName && "opens");
 }

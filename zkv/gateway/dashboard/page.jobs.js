@@ -1,4 +1,4 @@
-// The jobs of the selected queue of tasks, and the actions on one of them, on all of a filter, and on the queue.
+// The jobs of the selected queue. Those of tasks have actions: on one of them, on all of a filter, and on the queue.
 
 const JOB_ACTIONS = {
   run_now: {one: "Run now", all: "Run all now", done: "made due"},
@@ -6,6 +6,9 @@ const JOB_ACTIONS = {
   requeue: {all: "Retry all", done: "queued again"},
   discard: {all: "Discard all", done: "discarded", style: "danger"},
 };
+
+const STATES_OF_TASKS = ["queued", "held", "delayed", "retrying", "running", "dead"];
+const PLAIN_STATES = ["ready", "delayed", "claimed", "dead"];
 
 const jobPager = new Pager($("job-list"), $("job-progress"), $("more-jobs"), "job", undefined, null, "No job matches.");
 const wordList = new Intl.ListFormat("en-GB");
@@ -16,20 +19,23 @@ function listJobs(queue, filter) {
   $("to-letters").href = queueLink(queue, filter.tenant ? {tenant: filter.tenant, state: "dead"} : {view: "letters"});
   Object.assign($("to-all-tenants"), {href: queueLink(queue, {...filter, tenant: null}), hidden: !filter.tenant});
   $("job-task").value = filter.task ?? "";
+  $("jobs").classList.toggle("plain", !isOfTasks(queue));
+  $("job-content").textContent = isOfTasks(queue) ? "arguments" : "value";
+  $("job-state").replaceChildren(option("Any state", ""), ...(isOfTasks(queue) ? STATES_OF_TASKS : PLAIN_STATES).map(state => option(state, state)));
   $("job-state").value = filter.state ?? "";
-  $("job-actions").replaceChildren();
+  if (jobPager.part.key !== queueLink(queue, filter)) $("job-actions").replaceChildren();
   $("job-actions").hidden = false;
   // Otherwise a user could type a name, and then cancel the jobs of every task.
   $("job-task").oninput = () => { $("job-actions").hidden = $("job-task").value !== (filter.task ?? ""); };
   $("paused").hidden = true;
-  let statesOf = {};
+  let statesOf = null; // for each action, if the user may write
   jobPager.show = job => jobRow(queue, filter, job, statesOf);
   jobPager.begin(queueLink(queue, filter), async (get, cursor) => {
     const answer = await get("console/jobs", {...queue, ...filter, cursor});
     if (answer.detail || cursor) return answer;
     $("paused").hidden = !answer.is_paused;
-    if (answer.may_write) {
-      statesOf = answer.states_of;
+    statesOf = answer.may_write ? answer.states_of ?? {} : null;
+    if (answer.may_write && isOfTasks(queue)) {
       $("job-actions").replaceChildren(...bulkButtons(queue, filter, statesOf));
       if (!filter.tenant) $("job-actions").append(pauseButton(queue, answer.is_paused)); // a pause applies to all tenants
     }
@@ -40,20 +46,21 @@ function listJobs(queue, filter) {
 /** The second click of a double click is ignored, because it can hit a button that has taken the place of this one. */
 function actionButton(label, act, style) {
   const made = button(label, async event => {
-    event.stopPropagation();
-    if (event.detail > 1) return;
-    made.disabled = true;
+    if (event.detail > 1 || made.ariaDisabled) return;
+    made.ariaDisabled = "true"; // a disabled button would lose the focus
     await act();
-    made.disabled = false;
+    made.ariaDisabled = null;
   }, style);
   return made;
 }
 
 function pauseButton(queue, isPaused) {
-  return actionButton(isPaused ? "Resume queue" : "Pause queue", async () => {
+  const made = actionButton(isPaused ? "Resume queue" : "Pause queue", async () => {
     const answer = await ask("console/pause", queue, {is_paused: !isPaused});
     if (answer.detail) showQueueFailure(answer); else reloadQueues();
   });
+  made.dataset.focus = "pause";
+  return made;
 }
 
 // One job -------------------------------------------------------------------------------------------------------------
@@ -71,16 +78,16 @@ function jobRow(queue, filter, job, statesOf) {
     notify(`The job was ${JOB_ACTIONS[action].done}.`);
     changed();
   };
-  const actions = Object.entries(JOB_ACTIONS).filter(([action, {one}]) => one && statesOf[action]?.includes(job.state))
+  const actions = Object.entries(JOB_ACTIONS).filter(([action, {one}]) => one && statesOf?.[action]?.includes(job.state))
     .map(([action, {one, style}]) => actionButton(one, () => change(action), style));
-  if (statesOf.requeue) actions.push(...letterButtons(queue, job, changed));
-  const task = Object.assign(stored("a", job.task), {href: queueLink(queue, {...filter, task: job.task}), onclick: event => event.stopPropagation()});
+  if (statesOf) actions.push(...letterButtons(queue, job, changed));
+  const task = job.task && Object.assign(stored("a", job.task), {href: queueLink(queue, {...filter, task: job.task})});
   const row = element("tr", [
-    element("td", stored("button", job.id)), tenantCell(queue, job, filter), element("td", task), element("td", job.state, job.state === "dead" ? "bad" : ""),
+    idCell(queue, job), tenantCell(queue, job, filter), element("td", task, "task"), element("td", job.state, job.state === "dead" ? "bad" : ""),
     element("td", number(job.attempts), "number"), element("td", dateText(job.due_at)),
     job.preview == null ? element("td", "Click to read them.", "arguments quiet") : stored("td", job.preview, "arguments"),
     stored("td", job.error, "error"), element("td", actions, "actions"),
-  ], "opens", {onclick: () => openJob(queue.source, job)});
+  ], "opens");
   return row;
 }
 
@@ -121,7 +128,7 @@ async function changeAllJobs(queue, filter, action) {
 function applyJobFilter(event) {
   event.preventDefault();
   const link = queueLink(selectedQueue, {task: $("job-task").value.trim() || null, state: $("job-state").value || null, tenant: queueQuery.get("tenant")});
-  if (link === location.hash) showSelectedQueue(); else location.hash = link;
+  if (!visit(link)) showSelectedQueue();
 }
 
 $("job-filter").addEventListener("submit", applyJobFilter);

@@ -19,6 +19,7 @@ function element(name, content, className, properties) {
 }
 
 const button = (label, onclick, className) => element("button", label, className, {type: "button", onclick});
+const option = (label, value) => element("option", label.replaceAll("  ", " \u00a0"), "", {value}); // a browser joins plain spaces here
 const badge = text => element("span", text, `badge ${text}`);
 
 /** Stored text in one line, with its escapes marked. */
@@ -132,7 +133,7 @@ function problemText({detail, effect, error, advice}) {
   return texts.filter(Boolean).map(sentence).join(" ");
 }
 
-const dataLink = ({kind, source, search, name}) => `#data?${queryOf({kind, source, search: search || null, name})}`;
+const dataLink = ({kind, source, search, name, within}) => `#data?${queryOf({kind, source, search: search || null, name, within: within || null})}`;
 
 /** The gateway sends the plain name of each `tenant`. A `source`, or the `name` of a job, has it with escapes, and is not for display. */
 function sourceLabel({kind, source, collection, tenant}) {

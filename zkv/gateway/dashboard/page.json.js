@@ -50,6 +50,7 @@ function formattedJson(text) {
 function withJsonView(area) {
   if (!isJson(area.value)) return [area];
   const copy = element("pre", "", "json", {tabIndex: 0});
+  copy.dataset.focus = area.dataset.focus;
   const show = isCopy => {
     if (isCopy) copy.replaceChildren(formattedJson(area.value));
     [copy.hidden, area.hidden] = [!isCopy, isCopy];

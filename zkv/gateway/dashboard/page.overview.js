@@ -5,7 +5,8 @@ const CHART_WIDTHS_S = [120, 600, 1_800, 3_600]; // the first that has all point
 const GAP_S = 35; // points that are further apart are not joined
 const HISTORY_EVERY_MS = 10_000;
 const LISTS_EVERY_MS = 4_000; // hot keys and recent events
-const STREAM_EVERY_MS = 2_000;
+const STREAM_EVERY_MS = 2_000; // also of the headline
+const OLD_POINT_S = 25; // a chart whose last point is older has missed some
 
 const colours = new Map(); // by node
 let shards = new Map(); // by number, in the order of tables and ranges
@@ -13,19 +14,25 @@ let chosen = null; // the shard of the key that was located
 let events = null;
 let silenceTimer = null;
 let problemCount = 0;
+let shownProblems = 0; // their count while it is current, and "?" otherwise
+let headline = null;
+let placement = {}; // the `table` and the `key` that the address names
 
-const clusterPart = new Part([...document.querySelectorAll(".of-stream")], showConnection);
+const clusterPart = new Part([...document.querySelectorAll(".of-stream")], showProblemCount);
+const headlinePart = new Part([], showHeadline);
 const keyPart = new Part([$("found")]);
 
 const rangeText = range => range.trim() === ".." ? "all keys" : range;
 const atLeast = (value, text, isPartial) => !isPartial ? text : value ? `≥ ${text}` : "unknown";
 const without = missing => missing.length ? `, without ${missing.join(", ")}` : "";
 const keyCount = row => (row.keys_estimated && row.keys != null ? "~" : "") + number(row.keys);
+const latencyCell = (node, name) => node[name] != null && node.old.includes(name) ? [`was ${milliseconds(node[name])}`, "quiet"] : [milliseconds(node[name]), ""];
 const stateCell = (state, conditions = []) => [[state, ...conditions].join(", "), state !== "up" || conditions.length ? "state bad" : "state good"];
 
-function showSummary({totals, warnings, gathered, role, backup_ages_s, nodes, coordinators, gateways, has_all_gateways, operators}) {
+function showSummary({totals, warnings, gathered, role, backup_ages_s, nodes, coordinators, gateways, has_all_gateways, has_all_tasks, operators}) {
   $("cluster").textContent = `cluster ${totals.cluster}`;
   showWarnings(warnings);
+  $("tasks-unknown").hidden = has_all_tasks !== false;
   nodes.sort((one, other) => byName(one.id, other.id));
   for (const node of nodes) if (!colours.has(node.id)) colours.set(node.id, `hsl(${Math.round(colours.size * 222.5 + 215) % 360} 55% 55%)`);
   const sum = (name, format) => atLeast(totals[name], format(totals[name]), nodes.some(node => !node.answers));
@@ -33,18 +40,23 @@ function showSummary({totals, warnings, gathered, role, backup_ages_s, nodes, co
     ["nodes up", `${nodes.filter(node => node.state === "up" && node.answers).length} of ${nodes.length}`], ["tables", number(totals.tables)],
     ["shards", number(totals.shards)], ["keys", atLeast(totals.keys, keyCount(totals), totals.shards_not_counted)],
     ["disk", sum("disk_bytes", bytes)], ["memory", sum("memory_bytes", bytes)],
-    ...(role ? [["role", element("span", role, "", {id: "role"})]] : backupFigures(backup_ages_s)),
+    ...role ? [] : backupFigures(backup_ages_s),
   ]);
-  const slowest = name => nodes.some(node => node[name] != null) ? Math.max(...nodes.map(node => node[name] ?? 0)) : null;
+  const slowest = name => {
+    const measured = nodes.filter(node => node[name] != null), current = measured.filter(node => !node.old.includes(name));
+    const node = (current.length ? current : measured).sort((one, other) => other[name] - one[name])[0];
+    return node ? latencyCell(node, name)[0] : "–";
+  };
   $("reads").textContent = sum("reads_per_s", number);
   $("writes").textContent = sum("writes_per_s", number);
-  $("read-p99").textContent = milliseconds(slowest("read_p99_ms"));
-  $("write-p99").textContent = milliseconds(slowest("write_p99_ms"));
+  $("read-p99").textContent = slowest("read_p99_ms");
+  $("write-p99").textContent = slowest("write_p99_ms");
   showNodes(nodes);
   $("gathered").hidden = $("ring-gathered").hidden = !gathered.length;
   $("why-gathered").textContent = gathered.join("; ");
   showProcesses(coordinators, gateways);
-  $("gateways-unknown").hidden = has_all_gateways;
+  $("gateways-unknown").hidden = has_all_gateways || Boolean(role);
+  $("gateways-silent").hidden = !role;
   showOperators(operators);
 }
 
@@ -63,14 +75,26 @@ function showWarnings(warnings) {
   problemCount = warnings.length;
 }
 
-/** The header and the title show the state of the stream on each page. A count of problems is shown only while it is current. */
-function showConnection(state, age) {
-  const [textContent, className] = {
-    idle: ["", ""], loading: ["connecting", "quiet"], current: ["live", "good"], old: [`${age} old`, "bad"], missing: ["no data", "bad"]}[state];
-  const count = state === "current" ? problemCount : className === "bad" && !document.hidden ? "?" : 0;
-  if ($("connection").textContent !== textContent) Object.assign($("connection"), {textContent, className});
-  Object.assign($("problems"), {textContent: count, hidden: !count});
-  document.title = count ? `(${count}) zkv` : "zkv";
+/** The header and the title show the count of problems on each page, but only while it is current. */
+function showProblemCount(state) {
+  shownProblems = state === "current" ? problemCount : ["old", "missing"].includes(state) && !document.hidden ? "?" : 0;
+  Object.assign($("problems"), {textContent: shownProblems, hidden: !shownProblems});
+  document.title = shownProblems ? `(${shownProblems}) zkv` : "zkv";
+}
+
+/** The first line is green only while the cluster serves, and no problem is known. */
+function showHeadline(state, age, cause) {
+  const problems = shownProblems > 0 && headline?.level === "good" && {text: `${headline.text}, with ${counted(shownProblems, "problem")}`, level: "notable"};
+  const {text, level} =
+    state === "old" ? {text: `The cluster's state is unknown: the last answer is ${age} old.`, level: "bad"}
+    : state === "missing" ? {text: `The cluster's state is unknown. ${cause}`, level: "bad"}
+    : problems || headline || {text: "Connecting…", level: "quiet"};
+  if ($("headline").textContent !== text || $("headline").className !== level) Object.assign($("headline"), {textContent: text, className: level});
+}
+
+async function readHistory(get) {
+  const answer = await get("console/history"), age_s = -(answer.points?.at(-1)?.[0] ?? 0);
+  return age_s > OLD_POINT_S ? {...answer, age_s} : answer;
 }
 
 function showHistory({points}) {
@@ -151,8 +175,8 @@ function showNodes(nodes) {
     ["address", row => row.address], ["zone", row => row.zone || null],
     ["leads", row => number(row.leaders), "number"], ["replicas", row => number(row.shards), "number"],
     ["reads/s", row => number(row.reads_per_s), "number"], ["writes/s", row => number(row.writes_per_s), "number"],
-    ["read p99 ms", row => milliseconds(row.read_p99_ms), "number"], ["write p99 ms", row => milliseconds(row.write_p99_ms), "number"],
-    ["flush p99 ms", row => milliseconds(row.flush_p99_ms), "number"], ["data", row => bytes(row.disk_bytes), "number"],
+    ["read p99 ms", row => latencyCell(row, "read_p99_ms"), "number"], ["write p99 ms", row => latencyCell(row, "write_p99_ms"), "number"],
+    ["flush p99 ms", row => latencyCell(row, "flush_p99_ms"), "number"], ["data", row => bytes(row.disk_bytes), "number"],
     ["free disk", row => bytes(row.disk_free_bytes), "number"], ["memory", row => bytes(row.memory_bytes), "number"],
   ], nodes, "no nodes");
 }
@@ -186,9 +210,8 @@ function showShards() {
 
 function showTables() {
   const names = [...new Set([...shards.values()].map(row => row.table))];
-  const before = $("table").value;
   $("table").replaceChildren(...names.map(name => element("option", name)));
-  $("table").value = [before, "default", names[0]].find(name => names.includes(name)) ?? "";
+  $("table").value = [placement.table, "default", names[0]].find(name => names.includes(name)) ?? "";
 }
 
 /** A hash table is a ring, and a range table is a row from the first key to the last. */
@@ -227,7 +250,11 @@ function arc(from, to) {
 
 // One key -------------------------------------------------------------------------------------------------------------
 
-function locate(table, key) {
+function locate() {
+  const table = placement.table ?? "default", {key} = placement;
+  chosen = null;
+  showRing();
+  if (!key) return keyPart.end();
   keyPart.load(get => get("cluster/key", {table, key}), place => showLocation(table, key, place));
 }
 
@@ -283,20 +310,35 @@ function poll(box, route, show, everyMs) {
   new Part([box]).load(get => get(`console/${route}`), show, {everyMs});
 }
 
+function showOverview(query) {
+  const before = placement;
+  placement = {table: query.get("table"), key: query.get("key")};
+  $("shard-filter").value = query.get("shards") ?? "";
+  $("key").value = placement.key ?? "";
+  showShards();
+  showTables();
+  if (before.table !== placement.table || before.key !== placement.key) locate();
+}
+
+function changePlacement(key) {
+  amendLink(placement = {table: $("table").value, key});
+  locate();
+}
+
+headlinePart.load(get => get("console/headline"), answer => { headline = answer; headlinePart.describe(); }, {everyMs: STREAM_EVERY_MS});
 poll($("hot").parentElement, "hot-keys", showHotKeys, LISTS_EVERY_MS);
 poll($("events").parentElement, "events", showRecentEvents, LISTS_EVERY_MS);
 if (seesCluster) {
   poll($("load").parentElement, "load", showLoad, LISTS_EVERY_MS);
-  poll($("charts"), "history", showHistory, HISTORY_EVERY_MS);
+  new Part([$("charts")]).load(readHistory, showHistory, {everyMs: HISTORY_EVERY_MS});
   clusterPart.listen(STREAM_EVERY_MS);
   connect();
   document.addEventListener("visibilitychange", () => connect());
 }
-$("find").addEventListener("submit", event => { event.preventDefault(); locate($("table").value, $("key").value); });
+$("find").addEventListener("submit", event => { event.preventDefault(); changePlacement($("key").value); });
+$("table").addEventListener("change", () => changePlacement(null));
 $("filter").addEventListener("submit", event => event.preventDefault());
-$("shard-filter").addEventListener("input", showShards);
-$("table").addEventListener("change", () => {
-  chosen = null;
-  keyPart.end();
-  showRing();
+$("shard-filter").addEventListener("input", () => {
+  amendLink({shards: $("shard-filter").value || null});
+  showShards();
 });

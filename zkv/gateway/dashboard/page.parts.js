@@ -9,9 +9,9 @@ const PAGE_ITEMS = 50; // a search goes on until it has found so many,
 const PAGE_REQUESTS = 120; // or has sent so many requests
 
 const parts = new Set();
-const listPlaces = new Map(); // by the key of a list: the `count` of its items, and the `top` to which it was scrolled
 
 const isTemporary = ({status}) => status == null || status === 429 || status >= 500;
+const isLoading = () => [...parts].some(part => part.boxes[0]?.closest("main:not([hidden])") && part.isPending);
 
 /**
  * Data that load by themselves, in one or more `boxes`. A line above each box says how old they are, or why they are missing.
@@ -58,7 +58,12 @@ class Part {
   }
 
   get isOnHiddenPage() {
-    return Boolean(this.boxes[0].closest("main")?.hidden);
+    return Boolean(this.boxes[0]?.closest("main")?.hidden);
+  }
+
+  /** Whether data are missing that the user has asked for. */
+  get isPending() {
+    return this.askedAt !== null && (this.readAt === null || (Boolean(this.request) && !this.everyMs));
   }
 
   /** An answer can have the `age_s` that its data had in the gateway. */
@@ -92,7 +97,7 @@ class Part {
 
   /** A hidden page ends its reads, because a browser allows only six connections to a gateway. They begin anew when it is shown. */
   tick() {
-    const isRemoved = !this.boxes[0].isConnected;
+    const isRemoved = this.boxes.some(box => !box.isConnected);
     if (this.isOnHiddenPage && this.read && this.everyMs) this.dueAt = 0;
     if (isRemoved || this.isOnHiddenPage) this.cancel();
     else if (!this.request && !document.hidden && Date.now() >= this.dueAt) this.refresh();
@@ -117,7 +122,7 @@ class Part {
       box.classList.toggle("is-unknown", readAt === null);
       box.classList.toggle("is-old", state === "old");
     }
-    this.described(state, age);
+    this.described(state, age, cause);
   }
 }
 
@@ -125,13 +130,18 @@ const tickParts = () => parts.forEach(part => part.tick());
 setInterval(tickParts, TICK_MS);
 document.addEventListener("visibilitychange", tickParts);
 
-/** Fills a list page by page. Each request does bounded work, so a search can need many. `order` compares two shown elements. */
+/**
+ * Fills a list page by page. Each request does bounded work, so a search can need many. `order` compares two shown elements.
+ * The address has its position under the list's `data-name`.
+ */
 class Pager {
   constructor(list, status, more, one, many, show, empty = "Nothing found.") {
     const scroller = list.closest(".scroll") ?? list;
     Object.assign(this, {list, scroller, status, more, one, many, show, empty, size: PAGE_ITEMS, order: null, run: null, part: new Part([scroller])});
     more.onclick = () => { if (this.run.isBusy) this.run.isStopped = true; else this.next(); };
-    scroller.addEventListener("scroll", () => this.remember());
+    const addedRows = () => { const rows = Math.min(list.children.length, this.run.wanted); return rows > this.size ? rows : 0; };
+    this.position = new Position(list.dataset.name, scroller, () => this.run?.isShown, addedRows);
+    list.classList.add("rows");
   }
 
   /**
@@ -139,16 +149,16 @@ class Pager {
    * The `key` names what is listed. A list that was shown before gets its length and its place again.
    */
   begin(key, read, retries = true) {
-    this.remember();
+    this.position.open(key);
+    const {top, rows} = this.position.wanted, returns = key === this.part.key || top > 0 || rows > 0;
     if (key !== this.part.key) this.list.replaceChildren();
-    const place = listPlaces.get(key);
-    const run = this.run = {key, read, place, cursor: null, names: new Set(), rows: [], count: 0, wanted: Math.max(this.size, place?.count ?? 0)};
+    const run = this.run = {read, returns, cursor: null, names: new Set(), rows: [], count: 0, wanted: Math.max(this.size, rows)};
     this.describe();
     this.part.load((get, signal) => this.fill(run, get, signal), () => this.describe(), {key, retries});
   }
 
   end() {
-    this.remember();
+    this.position.open(null);
     this.run = null;
     this.part.end();
     this.list.replaceChildren();
@@ -158,11 +168,6 @@ class Pager {
   next() {
     this.run.wanted = this.run.count + this.size;
     this.part.refresh();
-  }
-
-  remember() {
-    const {run, list, scroller} = this;
-    if (run?.isShown && scroller.checkVisibility()) listPlaces.set(run.key, {count: list.children.length, top: scroller.scrollTop});
   }
 
   /** The list is as old as its first page. One that returns to its place shows the new rows only when it has all of them. */
@@ -181,20 +186,20 @@ class Pager {
       run.rows.push(...items.map(this.show));
       Object.assign(run, {cursor: answer.cursor, count: run.count + items.length, readAt: run.readAt ?? askedAt - 1_000 * (answer.age_s ?? 0)});
       run.isBusy = Boolean(run.cursor) && !run.isStopped && run.count < run.wanted && requests < PAGE_REQUESTS;
-      if (!run.isBusy || (run.rows.length && (run.isShown || !run.place))) this.showRows(run);
+      if (!run.isBusy || (run.rows.length && (run.isShown || !run.returns))) this.showRows(run);
     }
     return {readAt: run.readAt};
   }
 
+  /** A narrow screen shows the title of its column in each cell. */
   showRows(run) {
-    const top = run.isShown ? this.scroller.scrollTop : run.place?.top ?? 0;
+    const titles = [...this.list.closest("table")?.tHead.rows[0].cells ?? []].map(one => one.textContent);
+    for (const row of run.rows) [...row.cells ?? []].forEach((one, at) => { one.dataset.title = titles[at] ?? ""; });
     if (!run.isShown) this.list.replaceChildren();
     this.list.append(...run.rows.splice(0));
     if (this.order) this.list.append(...[...this.list.children].sort(this.order));
     this.part.succeed(run.readAt);
-    this.scroller.scrollTop = top;
     run.isShown = true;
-    this.remember();
   }
 
   describe() {

@@ -12,7 +12,10 @@ from zkv.gateway.http.messages import Response
 # The scripts run as one, in this order.
 _SCRIPTS: Final = (
     "js",
+    "focus.js",
+    "positions.js",
     "parts.js",
+    "dialogs.js",
     "overview.js",
     "json.js",
     "item.js",

@@ -3,7 +3,7 @@
 const JOB_STATES = ["ready", "held", "delayed", "claimed", "dead"];
 const LETTERS_SORTED = 1_000; // they are stored by id, so the page reads so many at a time, and sorts them
 const DEAD_COUNTS_SHOWN = 5;
-const DEAD_COUNTS_EVERY_MS = 30_000;
+const DEAD_COUNTS_EVERY_MS = 8_000;
 
 let selectedQueue = null; // `source` is its table or app, and `queue` its name
 let queueQuery = null; // of the page's address; it also has the `view`, and the `task`, `state` and `tenant` of the listed jobs
@@ -14,7 +14,7 @@ const isOfTasks = ({source, queue}) => Boolean(appIn(source)) && queue.startsWit
 const countText = (item, state) => number(item[state]) + (item.at_least.includes(state) ? "+" : "");
 const dateText = seconds => seconds == null ? "–" : new Date(seconds * 1_000).toLocaleString("sv"); // local time, as 2030-12-31 23:59:59
 const queueLink = ({source, queue}, more) => `#queues?${queryOf({source, queue, ...more})}`;
-const queuePager = new Pager($("queue-list"), $("queue-progress"), $("more-queues"), "queue", undefined, queueRow, "No work queue has jobs or workers.");
+const queuePager = new Pager($("queue-list"), $("queue-progress"), $("more-queues"), "queue", undefined, queueRow, "No work queue that you may read has jobs or workers.");
 const letterPager = new Pager($("letter-list"), $("letter-progress"), $("more-letters"), "dead letter", undefined, null, "This queue has no dead letters.");
 const activityPart = new Part([$("activity-lists")]);
 
@@ -49,7 +49,7 @@ function queueRow(item) {
   const counts = JOB_STATES.map(state => element(
     "td", item[state] == null ? "" : countText(item, state), `number ${!item[state] ? "quiet" : state === "dead" ? "bad" : ""}`));
   const name = element("td", [Object.assign(stored("a", item.queue), {href}), item.is_paused && badge("paused")], "", {title: item.queue});
-  const row = element("tr", [name, element("td", ownerLabel(item.source)), ...counts], "opens", {onclick: () => { location.hash = href; }});
+  const row = element("tr", [name, element("td", ownerLabel(item.source)), ...counts], "opens");
   markSelectedQueue(row);
   return row;
 }
@@ -88,8 +88,8 @@ function showDeadCounts({items, is_complete}) {
     ...items.filter(item => item.is_paused).map(item => line(item, "", " is paused, so no job starts")),
     ...dead.slice(0, DEAD_COUNTS_SHOWN).map(item => line(item, `${countText(item, "dead")} dead in `, "", "letters")),
     further > 0 && element("a", `More dead letters in ${counted(further, "other queue")}`, "", {href: "#queues"}),
-    is_complete ? !items.length && "No queue is paused or has dead letters."
-      : element("a", "Some queues could not be read in time. They can be paused or have dead letters.", "", {href: "#queues"})];
+    is_complete ? !items.length && "No queue that you may read is paused or has dead letters."
+      : element("a", "Some queues could not be read. They can be paused or have dead letters.", "", {href: "#queues"})];
   $("dead-counts").replaceChildren(...lines.filter(Boolean).map(one => element("li", one)));
   $("dead-counts").classList.toggle("alarms", items.length > 0);
 }
@@ -98,7 +98,7 @@ function listDeadLetters(queue) {
   const titles = [["id"], isOfTasks(queue) && ["tenant", "tenant"], ["failed"], isOfTasks(queue) && ["task"], ["attempts", "number"], ["error"], [""]];
   $("letter-titles").replaceChildren(...titles.filter(Boolean).map(title => element("th", ...title)));
   $("letters-queue").replaceChildren(stored("span", queue.queue));
-  Object.assign($("to-jobs"), {href: queueLink(queue), hidden: !isOfTasks(queue)});
+  $("to-jobs").href = queueLink(queue);
   $("letters-unread").hidden = true;
   let mayWrite = false;
   letterPager.show = letter => letterRow(queue, letter, mayWrite);
@@ -110,9 +110,11 @@ function listDeadLetters(queue) {
   });
 }
 
+const idCell = (queue, job) => element("td", opening(stored("button", job.id), `job:${job.name}`, () => openJob(queue.source, job)));
+
 /** A click on the tenant lists its jobs that match the `filter`. */
 function tenantCell(queue, {tenant}, filter) {
-  const link = tenant && Object.assign(stored("a", tenant), {href: queueLink(queue, {...filter, tenant}), onclick: event => event.stopPropagation()});
+  const link = tenant && Object.assign(stored("a", tenant), {href: queueLink(queue, {...filter, tenant})});
   return element("td", link, "tenant", {title: tenant ?? ""});
 }
 
@@ -123,10 +125,10 @@ function letterRow(queue, letter, mayWrite) {
     listQueues();
   };
   const row = element("tr", [
-    element("td", stored("button", letter.id)), isOfTasks(queue) && tenantCell(queue, letter, {state: "dead"}),
+    idCell(queue, letter), isOfTasks(queue) && tenantCell(queue, letter, {state: "dead"}),
     element("td", dateText(letter.failed_at)), isOfTasks(queue) && stored("td", letter.task ?? ""),
     element("td", number(letter.attempts), "number"), stored("td", letter.error, "error"), element("td", mayWrite && letterButtons(queue, letter, removed), "actions"),
-  ], "opens", {failedAt: letter.failed_at ?? 0, onclick: () => openJob(queue.source, letter)});
+  ], "opens", {failedAt: letter.failed_at ?? 0});
   return row;
 }
 
@@ -152,8 +154,9 @@ function openJob(source, job) {
   const traceback = job.traceback && element("pre", job.traceback, "traceback");
   const title = ["Job ", stored("span", job.id), job.task && ` of task ${job.task}`, ...tenantScope(job)];
   const known = [summary && element("p", summary, "quiet"), job.error && element("pre", job.error, "error"), traceback];
-  readInDialog(title, known, get => readItem(get, {kind: "rows", source}, job.body), "This job does not exist any more.", () => ({}));
+  const dialog = readInDialog(title, known, get => readItem(get, {kind: "rows", source}, job.body), "This job does not exist any more.", () => ({}));
   if (traceback) traceback.scrollTop = traceback.scrollHeight;
+  return dialog;
 }
 
 /** `isEntered`: the user comes from another page. */
@@ -161,12 +164,12 @@ function showQueues(query, isEntered) {
   selectedQueue = query.has("queue") ? {source: query.get("source"), queue: query.get("queue")} : null;
   if (isEntered) listQueues(); else [...$("queue-list").rows].forEach(markSelectedQueue);
   queueQuery = query;
-  $("to-queues").href = `#queues?${selectedQueue ? query : ""}`;
+  $("queues").classList.toggle("has-item", Boolean(selectedQueue));
   showSelectedQueue();
 }
 
 function showSelectedQueue() {
-  const showsJobs = Boolean(selectedQueue) && isOfTasks(selectedQueue) && queueQuery.get("view") !== "letters";
+  const showsJobs = Boolean(selectedQueue) && queueQuery.get("view") !== "letters";
   const showsLetters = Boolean(selectedQueue) && !showsJobs;
   if (!showsJobs) jobPager.end();
   if (!showsLetters) letterPager.end();

@@ -14,7 +14,7 @@ function tenantRow(tenant) {
   const numbers = [
     number(tenant.documents), tenant.estimated_bytes ? `≈ ${bytes(tenant.estimated_bytes)}` : tenant.has_all_estimates ? "< 1 MiB" : "unknown",
     rate ? `≈ ${rounded.format(rate)}` : tenant.has_all_estimates ? "–" : "unknown", countText(tenant, "jobs")];
-  const row = element("tr", [name, ...numbers.map(text => element("td", text, "number"))], "opens", {tenantName: tenant.name, onclick: () => { location.hash = href; }});
+  const row = element("tr", [name, ...numbers.map(text => element("td", text, "number"))], "opens", {tenantName: tenant.name});
   markSelectedTenant(row);
   return row;
 }
@@ -22,13 +22,14 @@ function tenantRow(tenant) {
 function listTenants() {
   const {source, search, sort} = tenantPlace;
   $("tenant-total").textContent = "";
-  $("tenants-silent").hidden = true;
+  $("tenants-silent").hidden = $("tenants-sampled").hidden = true;
   if (!source) return tenantPager.end();
   tenantPager.begin(tenantLink({name: null}), async (get, cursor) => {
     const answer = await get("console/tenants", {source, search, sort, cursor}), {total, has_all_estimates} = answer;
     if (answer.detail) return answer;
     $("tenant-total").textContent = `${number(total)} ${search ? "found" : "in all"}`;
     $("tenants-silent").hidden = has_all_estimates;
+    $("tenants-sampled").hidden = answer.is_order_exact !== false;
     return {...answer, items: answer.items.map(tenant => ({...tenant, has_all_estimates}))};
   });
 }
@@ -59,7 +60,7 @@ function showTenant(source, name, {tenant, collections, jobs}) {
 }
 
 function showApps({sources}) {
-  $("tenant-app").replaceChildren(...sources.map(value => element("option", appIn(value), "", {value})));
+  $("tenant-app").replaceChildren(...sources.map(value => option(appIn(value), value)));
   $("tenant-app").value = tenantPlace.source;
   $("no-apps").hidden = sources.length > 0;
   if (!tenantPlace.source && sources.length) showTenants(queryOf(tenantPlace), false);
@@ -73,7 +74,8 @@ function showTenants(query, isEntered) {
   $("tenant-app").value = source;
   $("tenant-sort").value = tenantPlace.sort;
   $("tenant-search").value = tenantPlace.search ?? "";
-  $("to-tenants").href = tenantLink();
+  $("tenants").classList.toggle("has-item", tenantPlace.name != null);
+  $("to-tenant-list").href = tenantLink({name: null});
   if (isEntered || ["source", "search", "sort"].some(part => before[part] !== tenantPlace[part])) listTenants();
   else [...$("tenant-list").rows].forEach(markSelectedTenant);
   readTenant();
@@ -83,7 +85,7 @@ function applyTenantFilter(event) {
   event.preventDefault();
   const source = $("tenant-app").value || tenantPlace.source, name = source === tenantPlace.source ? tenantPlace.name : null;
   const link = tenantLink({source, search: $("tenant-search").value.trim() || null, sort: $("tenant-sort").value, name});
-  if (link !== location.hash) return location.hash = link;
+  if (visit(link)) return;
   listTenants();
   readTenant();
 }

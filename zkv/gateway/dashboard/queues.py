@@ -22,6 +22,7 @@ from zkv.errors import InvalidRequest
 from zkv.gateway.dashboard.dead_letters import listed_letter
 from zkv.gateway.dashboard.jobs import Jobs
 from zkv.gateway.dashboard.names import job_names
+from zkv.gateway.dashboard.plain_jobs import plain_page
 from zkv.gateway.dashboard.rows import Rows
 from zkv.gateway.dashboard.sources import SearchTime, Shown, changed, scanned_page
 from zkv.gateway.dashboard.texts import bytes_of, digest_of, line_of, text_of
@@ -108,6 +109,15 @@ class Queues:
         """Return the fields of the Activity of a queue of tasks."""
         found = await run_async(self._client.ask, read_activity(self._task_rows(queue)))
         return found._replace(running=[job | job_names(job["id"]) for job in found.running])._asdict()
+
+    async def job_page(
+        self, queue: str, task: str | None, state: str | None, tenant: str | None, cursor: str | None
+    ) -> Shown:
+        """Return the next jobs of any queue. Only those of a queue of tasks have a `task` or a `tenant`."""
+        rows = self._rows(bytes_of(queue))
+        if isinstance(rows, TaskRows) or task is not None or tenant is not None:
+            return await self.jobs(queue, task, state, tenant).page(cursor)
+        return await run_async(self._client.ask, plain_page(rows, state, cursor))
 
     def jobs(self, queue: str, task: str | None, state: str | None, tenant: str | None) -> Jobs:
         """Open the jobs of a queue of tasks."""

@@ -146,7 +146,7 @@ def find_records(
     holds_all = "held" in states and isinstance(rows, TaskRows) and (yield from is_held(rows))
     if rows.partition or holds_all:
         sections = [(span, [*some, "held"] if "queued" in some else some) for span, some in sections]
-    place, position = _decode_cursor(cursor)
+    place, position = decode_cursor(cursor)
     found: list[Found] = []
     tag = _tag_of(rows, task).encode()
     scans, rows_max = 0, min(limit, limits.SCAN_PAGE_ROWS_MAX)
@@ -264,7 +264,8 @@ def _listed(rows: TaskRows, found: Found) -> Steps[ListedJob | None]:
     return of_tenant
 
 
-def _decode_cursor(cursor: str | None) -> tuple[int, bytes]:
+def decode_cursor(cursor: str | None) -> tuple[int, bytes]:
+    """Return the number of a section, and the key in it at which a list continues. Raises InvalidRequest."""
     found = _CURSOR.fullmatch(cursor or "0-")
     if found is None:
         raise InvalidRequest("the cursor is invalid: use one that the last page of jobs has returned")

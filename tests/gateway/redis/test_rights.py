@@ -27,11 +27,11 @@ USERS = {
 }
 POLICY = rules_of(**USERS)
 # Commands that need more than the right to write their own database.
-FOR_APP = {"flushall", "swapdb", "function|delete", "function|flush", "function|load", "function|restore"}
-FOR_APP |= {"publish", "spublish", "subscribe", "psubscribe", "ssubscribe"}
+FOR_APP = {"flushall", "swapdb", "publish", "spublish", "subscribe", "psubscribe", "ssubscribe"}
 FOR_APP |= {"pubsub|channels", "pubsub|numpat", "pubsub|numsub", "pubsub|shardchannels", "pubsub|shardnumsub"}
 FOR_ADMIN = {"client|list", "client|kill", "monitor", "config|resetstat", "slowlog|get", "slowlog|len", "slowlog|reset"}
 FOR_ADMIN |= {"acl|users", "acl|list", "acl|getuser", "acl|setuser", "acl|deluser", "client|unblock"}
+FOR_ADMIN |= {"function|delete", "function|flush", "function|load", "function|restore"}
 
 
 def refusal(name: str, user: str) -> str:
@@ -43,6 +43,16 @@ def refusal(name: str, user: str) -> str:
     except RedisError as error:
         return str(error).partition(" ")[0]
     return ""
+
+
+@pytest.mark.parametrize("table", ["redis-16", "zkv-load-0000000a.redis-16"])
+def test_no_pattern_permits_a_change_of_the_functions(table: str) -> None:
+    def highest(right: Right, pattern: str) -> Right:
+        return [one for one in Right if rules_of(ada=(right, pattern)).permits("ada", one, table)][-1]
+
+    assert {highest(Right.ADMIN, pattern) for pattern in ("redis-1*", "redis-*", "*6", "redis-16*")} == {Right.READ}
+    assert [highest(right, "*") for right in Right] == [Right.READ, Right.READ, Right.ADMIN]
+    assert [highest(right, "redis-16") for right in Right] == list(Right)
 
 
 @pytest.mark.rule(45)

@@ -12,7 +12,8 @@ import pytest
 from tests.differential.real_servers import wait_until
 from tests.gateway.access.policies import access_of, login_of, rules_of
 from tests.gateway.redis.conftest import RedisClient
-from zkv.core.access.rules import Right
+from zkv.core.access.changes import put_grant
+from zkv.core.access.rules import AccessRules, Grant, Right
 from zkv.gateway.redis.cluster.pubsub import Channels
 from zkv.gateway.redis.commands.scripts import messages as m
 from zkv.gateway.redis.commands.scripts import runner
@@ -21,7 +22,8 @@ from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.protocol.time_slices import TimeSlice
 from zkv.gateway.redis.server.service import RedisServer
 
-POLICY = rules_of(ada=(Right.WRITE, "redis-*"), bob=(Right.WRITE, "redis-*"), admin=(Right.ADMIN, "*"))
+_USERS = rules_of(ada=(Right.WRITE, "redis-*"), bob=(Right.WRITE, "redis-*"), admin=(Right.ADMIN, "*")).policy
+POLICY = AccessRules(put_grant(_USERS, "ada", Grant(Right.WRITE, "redis-16")))
 MIB = 1024 * 1024
 ENDLESS = "while true do end"
 WRITE = "redis.call('SET', KEYS[1], 'written') "

@@ -15,7 +15,7 @@ from zkv.gateway.redis.model.dump import dump_functions
 from zkv.gateway.redis.protocol import limits
 from zkv.gateway.redis.server.service import RedisServer
 
-POLICY = rules_of(reader=(Right.READ, "redis-0"), writer=(Right.WRITE, "redis-0"), app=(Right.WRITE, "redis-*"))
+POLICY = rules_of(reader=(Right.READ, "redis-0"), writer=(Right.WRITE, "redis-0"), app=(Right.ADMIN, "*"))
 COUNTER = "#!lua name=lib\nlocal n = 0 redis.register_function('count', function() n = n + 1 return n end)"
 
 

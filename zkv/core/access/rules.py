@@ -21,6 +21,7 @@ from zkv.core.staged_names import final_name
 CLUSTER: Final = ""  # in place of a table: the nodes, users and settings of the cluster. Only the pattern * covers it.
 ALL_TABLES: Final = "*"
 TENANT_PATTERNS: Final = "tenant."  # begins the pattern of a right on one tenant: see `tenant_rights`
+REDIS_FUNCTIONS: Final = "redis-16"  # its functions run with the rights of their callers
 RATE_MAX: Final = 2**53
 
 # Stored names and patterns can end with a line end; see `require_one_line`.
@@ -52,6 +53,12 @@ class Grant(Message, frozen=True, gc=False):
 
     right: Right
     tables: TablePattern
+
+    def gives(self, right: Right, table: str) -> bool:
+        """Whether it gives this right on the table. No pattern permits writes of REDIS_FUNCTIONS, except admin on *."""
+        if table == REDIS_FUNCTIONS and right is not Right.READ and self.tables != table:
+            return self.right is Right.ADMIN and self.tables == ALL_TABLES
+        return _RANKS[self.right] >= _RANKS[right] and fnmatchcase(table, self.tables)
 
 
 class Role(Message, frozen=True, gc=False):
@@ -260,4 +267,4 @@ class AccessRules:
 
     def _decide(self, user: str, right: Right, table: str) -> bool:
         grants, name = self._grants(user), final_name(table)
-        return any(_RANKS[grant.right] >= _RANKS[right] and fnmatchcase(name, grant.tables) for grant in grants)
+        return any(grant.gives(right, name) for grant in grants)

@@ -7,6 +7,7 @@ from tests.gateway.mongo.held_writes import insert
 from tests.gateway.mongo.secured import Document, Secured
 from zkv.core.client.scan import VersionedRow
 from zkv.documents.errors import Code
+from zkv.documents.store.layout.keys import GATEWAY_MARK, GATEWAY_MEMBERS
 from zkv.gateway.mongo.call import Gateway
 from zkv.gateway.mongo.replica_set import ReplicaSet
 from zkv.net import machine
@@ -221,7 +222,8 @@ def add_gateway(shop, number):
 
 
 def read_list_of_gateways(shop):
-    rows = [VersionedRow(key, b"a:1", 1) for gateway in shop.gateways for key in gateway.replica_set._own_keys]
+    names = [GATEWAY_MARK + b"%016x" % gateway.replica_set.number for gateway in shop.gateways]
+    rows = [VersionedRow(GATEWAY_MEMBERS + name, b"a:1", 1) for name in names]
     for gateway in shop.gateways:
         shop.loop.run_until_complete(gateway.replica_set._apply(rows))
 
@@ -264,13 +266,3 @@ def test_no_reply_has_a_time_that_the_nodes_have_ignored(hosts, monkeypatch):
     seen.follow(seen.received + (100 << 32))
     reads = [*times_of_reads(hosts), hosts.run(0, {"ping": 1})]
     assert all(read["operationTime"].time <= hosts.now_s + 1 for read in reads)
-
-
-def test_a_gateway_notices_that_another_one_joins_and_leaves(hosts):
-    """Only a single gateway may leave out its earlier commits: another one can have given out the same time before."""
-    own = hosts.shop.gateways[0].store.clock.own_commits
-    first, second = hosts.shop.gateways
-    for running in ([first], [first, second], [first]):
-        hosts.shop.gateways[:] = running
-        read_list_of_gateways(hosts.shop)
-        assert own.has_other_gateways() == (second in running)

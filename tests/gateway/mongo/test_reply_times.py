@@ -3,6 +3,7 @@
 import asyncio
 from datetime import UTC, datetime
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from bson import Binary, Int64, Timestamp
@@ -90,37 +91,67 @@ def test_a_write_that_commits_after_its_timeout_is_not_before_the_time_of_a_read
     assert watch(shop, startAtOperationTime=read["operationTime"]) == [1]
 
 
-def test_a_stream_just_after_an_event_has_another_commit_with_the_same_time(
+def events_from(shop: Secured, time: Timestamp, increment: int = 0, *stages: Document) -> list[Document] | int:
+    """The events of a stream, read one at a time, or the code of its refusal."""
+    start = {"$changeStream": {"startAtOperationTime": Timestamp(time.time, time.inc + increment)}}
+    reply = shop.run("admin", {"aggregate": "people", "pipeline": [start, *stages], "cursor": {"batchSize": 0}})
+    found: list[Document] = []
+    while reply["ok"] and reply["cursor"].get("nextBatch") != []:
+        found += reply["cursor"].get("nextBatch", [])
+        more = {"getMore": reply["cursor"]["id"], "collection": "people", "batchSize": 1, "maxTimeMS": 1}
+        reply = shop.run("admin", more)
+    return found if reply["ok"] else reply["code"]
+
+
+def test_no_stream_just_after_an_event_skips_another_commit_with_the_same_time(
     shop: Secured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     last = commit_time_after(later_by(shop.seen.highest, 1_000), 1)
     monkeypatch.setattr("tests.documents.store.memory_times.commit_time_after", lambda *_: last)
     shop.ok("admin", insert(1))
     shop.ok("admin", insert(2), gateway=1)
-    assert 2 in watch(shop, startAtOperationTime=timestamp_of(last + 1))
+    assert events_from(shop, timestamp_of(last), 1) == Code.ChangeStreamHistoryLost
 
 
-@pytest.mark.parametrize(("is_transaction", "expected"), [(False, [2, 3, 4, 5]), (True, [5])])
-def test_a_stream_just_after_an_event_has_the_rest_of_its_command_but_not_of_its_transaction(
-    shop: Secured, is_transaction: bool, expected: list[int]
-) -> None:
-    """In MongoDB, only the events of a transaction share their time."""
-    session = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1), "autocommit": False}
-    several = insert(2) | {"documents": [{"_id": 2}, {"_id": 3}, {"_id": 4}]}
-    shop.ok("admin", insert(1))
-    if is_transaction:
-        shop.ok("admin", several | session | {"startTransaction": True})
-    command = {"commitTransaction": 1, "$db": "admin", **session} if is_transaction else several
-    time = shop.ok("admin", command)["operationTime"]
-    shop.ok("admin", insert(5))
-    assert watch(shop, startAtOperationTime=Timestamp(time.time, time.inc + 1)) == expected
-
-
-def test_a_stream_just_after_an_event_has_the_rest_of_its_command_in_other_buckets(secured: Secured) -> None:
-    secured.ok("admin", {"shardCollection": "shop.people", "key": {"_id": "hashed"}, "$db": "admin"})
+@pytest.mark.parametrize("is_sharded", [False, True])
+@pytest.mark.parametrize("shown", [[1, 2, 3, 4], [1, 2, 3], [2]])
+def test_a_stream_after_the_last_event_of_a_commit_repeats_none(secured, monkeypatch, shown, is_sharded) -> None:
+    monkeypatch.setattr("zkv.documents.store.layout.limits.CHANGES_AT_ONCE", 1)
+    if is_sharded:
+        secured.ok("admin", {"shardCollection": "shop.people", "key": {"_id": "hashed"}, "$db": "admin"})
+    secured.insert("shop.people", {"_id": 0})
     watch(secured)
-    time = secured.ok("admin", insert(0) | {"documents": [{"_id": number} for number in range(6)]})["operationTime"]
-    assert sorted(watch(secured, startAtOperationTime=Timestamp(time.time, time.inc + 1))) == [*range(6)]
+    time = secured.ok("admin", insert(0) | {"documents": [{"_id": one} for one in (1, 2, 3, 4)]})["operationTime"]
+    secured.ok("admin", insert(5))
+    match = {"$match": {"documentKey._id": {"$in": [*shown, 5]}}}
+    *commit, later = events = events_from(secured, time, 0, match)
+    assert sorted(one["documentKey"]["_id"] for one in events) == [*shown, 5]
+    last = commit[-1]["clusterTime"]
+    assert events_from(secured, last, 1, match) == [later | {"_id": ANY}]
+    assert events_from(secured, last, 0, match) == [one | {"_id": ANY} for one in (commit[-1], later)]
+    if len(shown) > 1:
+        assert events_from(secured, commit[0]["clusterTime"], 1, match) == Code.ChangeStreamHistoryLost
+        resumed = {"$changeStream": {"resumeAfter": commit[-2]["_id"]}}
+        cursor = secured.ok("admin", {"aggregate": "people", "pipeline": [resumed, match], "cursor": {}})["cursor"]
+        assert cursor["firstBatch"][0]["clusterTime"] == last
+
+
+def test_the_events_of_a_transaction_share_their_time(shop: Secured) -> None:
+    session = {"lsid": {"id": Binary(bytes(16), 4)}, "txnNumber": Int64(1), "autocommit": False}
+    shop.ok("admin", insert(2) | {"documents": [{"_id": 2}, {"_id": 3}], "startTransaction": True} | session)
+    time = shop.ok("admin", {"commitTransaction": 1, "$db": "admin", **session})["operationTime"]
+    assert [one["clusterTime"] for one in events_from(shop, time)] == [time, time]
+    assert events_from(shop, time, 1) == []
+
+
+def test_a_stream_from_a_ping_repeats_no_write_of_that_gateway_beside_another(shop: Secured) -> None:
+    shop.ok("admin", insert(1))
+    times = [shop.ok("admin", {"ping": 1}, gateway=1)["operationTime"]]
+    shop.ok("admin", insert(2))
+    times.append(shop.ok("admin", {"ping": 1})["operationTime"])
+    shop.ok("admin", insert(3), gateway=1)
+    assert watch(shop, startAtOperationTime=times[0])[-2:] == [2, 3]
+    assert watch(shop, startAtOperationTime=times[1]) == [3]
 
 
 @pytest.mark.parametrize(
@@ -140,7 +171,7 @@ def test_a_stream_at_the_time_of_a_read_does_not_end_with_what_the_read_has_seen
 ) -> None:
     shop.insert("shop.pets", {"_id": 0})
     shop.ok("admin", {"aggregate": 1, "pipeline": [{"$changeStream": {}}], "cursor": {}})
-    shop.gateways[0].replica_set.has_others = True
+    shop.gateways[0].store.clock.own_commits.is_wanted = False
     shop.ok("admin", command)
     shop.ok("admin", insert(1))
     read = shop.ok("admin", {"find": "people"})
@@ -309,11 +340,11 @@ def replace_people(shop: Secured, way: str) -> None:
 
 
 @pytest.mark.parametrize("way", ["drop", "rename", "replace"])
-@pytest.mark.parametrize("has_others", [False, True])
+@pytest.mark.parametrize("remembers", [False, True])
 @pytest.mark.slow
-def test_no_stream_from_a_ping_passes_a_later_drop_in_a_shard_that_lags(shop, monkeypatch, has_others, way):
+def test_no_stream_from_a_ping_passes_a_later_drop_in_a_shard_that_lags(shop, monkeypatch, remembers, way):
     shop.insert("shop.pets", {"_id": 0})
-    shop.gateways[0].replica_set.has_others = has_others
+    shop.gateways[0].store.clock.own_commits.is_wanted = remembers
     lagging = (commit_time_after(later_by(start, ms), 2) for start in [shop.seen.highest] for ms in range(1, 900))
     shop.seen.note(later_by(shop.seen.highest, 900))
     ping = shop.ok("admin", {"ping": 1})
@@ -326,9 +357,9 @@ def test_no_stream_from_a_ping_passes_a_later_drop_in_a_shard_that_lags(shop, mo
         assert reply.get("code") == Code.ChangeStreamHistoryLost
 
 
-@pytest.mark.parametrize("has_others", [False, True])
-def test_a_stream_from_a_ping_begins_in_a_new_collection_long_after_a_drop(shop, monkeypatch, has_others):
-    shop.gateways[0].replica_set.has_others, wall_s = has_others, machine.wall_s
+@pytest.mark.parametrize("remembers", [False, True])
+def test_a_stream_from_a_ping_begins_in_a_new_collection_long_after_a_drop(shop, monkeypatch, remembers):
+    shop.gateways[0].store.clock.own_commits.is_wanted, wall_s = remembers, machine.wall_s
     shop.ok("admin", {"drop": "people"})
     monkeypatch.setattr(machine, "wall_s", lambda: wall_s() + 10)
     shop.ok("admin", {"create": "people"})
@@ -344,7 +375,7 @@ def test_a_stream_from_a_ping_begins_after_a_drop_that_an_opened_stream_has_seen
     shop.insert("shop.pets", {"_id": 0})
     shop.ok("admin", {"aggregate": "pets", "pipeline": [{"$changeStream": {}}], "cursor": {}})
     for gateway in shop.gateways:
-        gateway.replica_set.has_others = True
+        gateway.store.clock.own_commits.is_wanted = False
     replace_people(shop, way)
     watch(shop)
     ping = shop.ok("admin", {"ping": 1})

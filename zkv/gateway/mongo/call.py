@@ -137,7 +137,6 @@ class Gateway:
         store = self.store if self.copies is None else store_with(self.copies, self.seen)
         self.store, self.store_without_users = store.acting_for(NO_RIGHTS), store.acting_for(ALL_RIGHTS)
         self.times = ReplyTimes(self.seen, self.replica_set.number, self.store.clock)
-        self.store.clock.own_commits.has_other_gateways = lambda: self.replica_set.has_others
         self.replica_set.on_join = self.times.avoid_gateways
         self.store.sessions.on_repetition = self._note_repetition
         memory = memory_shares()

@@ -107,12 +107,10 @@ class ReplicaSet:
         self._client = client
         self._addresses = addresses
         self.number = int.from_bytes(machine.token_bytes(8), "big")
-        self.has_others = True  # whether another gateway runs, or the rows have not been read yet
         self.on_join: Callable[[set[int]], None] | None = None
         name = GATEWAY_MARK + b"%016x" % self.number
         rows = {GATEWAY_MEMBERS + name: addresses, GATEWAY_ROUTERS + name: routers}
         values = {key: " ".join(some).encode() for key, some in rows.items() if some}
-        self._own_keys = {_PRIMARY, *rows}
         self._presence = Presence(client, "mongo", lambda: values, Renewal(_TTL_S, _RENEWAL_S, _RENEWAL_S), TABLE)
         self._list_prefix = GATEWAY_LIST
         self._listing = Presence(client, "mongo", self._list_rows, _LISTING, TABLE)
@@ -189,7 +187,6 @@ class ReplicaSet:
 
     async def _apply(self, rows: Sequence[VersionedRow]) -> None:
         """Update `topology`, and become the primary if there is none. A mere `mongos` resigns once a member runs."""
-        self.has_others = any(row.key not in self._own_keys and not row.key.startswith(GATEWAY_LIST) for row in rows)
         if self.on_join:
             numbers = {int(found[1], 16) for row in rows if (found := _NUMBER_IN_KEY.search(row.key))}
             self.on_join(numbers - {self.number})

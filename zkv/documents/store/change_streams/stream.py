@@ -1,8 +1,7 @@
 """Runs a change stream: returns the changes of a collection, a database or the cluster as MongoDB's events."""
 
-from collections import deque
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final, cast
+from collections.abc import Callable, Mapping
+from typing import Any, Final
 
 from bson.binary import UUID_SUBTYPE, Binary
 from bson.datetime_ms import DatetimeMS
@@ -11,7 +10,7 @@ from zkv.core.access.rules import Right
 from zkv.core.client.changefeeds.changefeed import Change
 from zkv.core.commit_times import wall_ms_at
 from zkv.core.formats import tenants
-from zkv.documents.aggregation.stage import Chain, Context
+from zkv.documents.aggregation.stage import Context
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.expressions import variables_of
 from zkv.documents.meter import tick
@@ -27,6 +26,7 @@ from zkv.documents.store.change_streams.event_fields import (
 from zkv.documents.store.change_streams.last_names import LastNames, names_around
 from zkv.documents.store.change_streams.opened_streams import store_opening
 from zkv.documents.store.change_streams.options import FINAL, Scope, StreamOptions, history_lost
+from zkv.documents.store.change_streams.ready_events import ReadyEvents
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, collection_in, other_collection
 from zkv.documents.store.change_streams.rights_after_rename import ProvenNames
 from zkv.documents.store.change_streams.row_events import Event
@@ -43,7 +43,7 @@ from zkv.documents.store.change_streams.untimed.bucket_order import BucketOrder,
 from zkv.documents.store.changes.cluster_time import reading_time, timestamp_of
 from zkv.documents.store.changes.descriptions import DROP, DROP_DATABASE, RENAME, SHARD
 from zkv.documents.store.changes.reused_names import successor_of
-from zkv.documents.store.layout.bson_codec import Document, encode_result
+from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Collection, Namespace
 from zkv.documents.store.layout.keys import (
     CATALOGUE_UUIDS,
@@ -73,8 +73,7 @@ class ChangeStream:
     - `resume_token` never passes an event that `next_batch` has not returned.
     - The event of a document is shown only if the user may read the name that its collection had at the change.
 
-    `_reader` puts the events in order and passes them to `offer`. `_ready` has the encoded events that wait for the
-    next batch, each with its token.
+    `_reader` puts the events in order and passes them to `offer`. `_ready` has those that wait for the next batch.
     """
 
     def __init__(self, state: StoreState, options: StreamOptions, start: ResumeToken) -> None:
@@ -92,14 +91,13 @@ class ChangeStream:
         self._last_names = LastNames(state.catalogue, options.scope)
         self._last_names.listed = {start.prefix: Namespace(*options.scope)} if start.collection else {}
         self._names: dict[bytes, Namespace] = {}  # by key group, at the position of the stream
-        self._ready: deque[tuple[bytes, ResumeToken]] = deque()
-        self._ready_bytes = 0
         self.is_ended = False
         self._end: ResumeToken | None = None  # the token of the `invalidate` event
         self._uuids: dict[bytes, bytes | None] = {}  # by the id of the collection
         self._readable: dict[bytes, Collection | None] = {}  # as they were read after the last changes arrived
         self._proven = ProvenNames()
-        self._run: Chain = options.stages(Context(Foreign(state, ""), variables_of(state.environment()), None, {}))
+        pipeline = options.stages(Context(Foreign(state, ""), variables_of(state.environment()), None, {}))
+        self._ready = ReadyEvents(pipeline, start)
 
     @property
     def is_exhausted(self) -> bool:
@@ -114,7 +112,7 @@ class ChangeStream:
         if not self.is_ended:
             yield from register_stream(self._state, self._options.scope, self._collection, waits=False)
         until_ms = self._state.environment().now_ms + max(wait_ms, 1)  # without any time, it would never poll
-        while not self.is_ended and len(self._ready) < count and self._ready_bytes < byte_limit:
+        while not self.is_ended and len(self._ready) < count and self._ready.size < byte_limit:
             left_ms = until_ms - self._state.environment().now_ms
             if not self._reader.has_changes and (self._ready or left_ms <= 0):
                 break
@@ -123,23 +121,18 @@ class ChangeStream:
             except HistoryGone as error:
                 raise history_lost(f"the resume point may no longer be kept: {error.what}") from error
             except DocumentError as error:
+                self._ready.release()
                 if not self._ready or error.code != Code.ChangeStreamHistoryLost:
                     raise
                 break  # the earlier events come first; the next batch meets the error again
         if self._tenant and not (self._collection or self._ready or self.is_ended):
             yield from self._check_tenant()
-        batch: list[bytes] = []
-        size = 0
-        while self._ready and len(batch) < count:
-            size += len(self._ready[0][0])
-            if batch and size > byte_limit:
-                break
-            content, self.resume_token = self._ready.popleft()
-            self._ready_bytes -= len(content)
-            batch.append(content)
+        batch = self._ready.take(count, byte_limit)
+        if batch:
+            self.resume_token = batch[-1][1]
         if self._end and not self._ready:  # the pipeline can have hidden that event
             self.resume_token = self._end
-        return batch
+        return [content for content, _ in batch]
 
     def _check_tenant(self) -> Steps[None]:
         """Raise an error if the stream's tenant was dropped or restored, because no event shows that."""
@@ -151,7 +144,11 @@ class ChangeStream:
     def _read(self, timeout_s: float) -> Steps[None]:
         """Turn some changes into events in `_ready`. If no change is queued, wait up to `timeout_s` for more."""
         reader = self._reader
+        if isinstance(reader, BucketOrder):  # it mixes commits, so their events cannot be counted
+            self._ready.start = 0
         token = yield from reader.read(timeout_s)
+        if isinstance(reader, TimeOrder):
+            self._ready.end_commits_before(reader.unfinished_time)
         if token is None:
             tick()
             return
@@ -238,7 +235,8 @@ class ChangeStream:
         time = change.time or event.stamp
         head = {**transaction_fields(event), "operationType": kind}
         if not self._options.scope.ends_with(event.type):
-            self._emit(head, time, fields, token)
+            is_separate = bool(event.key or event.is_note) and "lsid" not in event.record
+            self._emit(head, time, fields, token, may_be_marked=is_separate and isinstance(self._reader, TimeOrder))
             return
         self._refuse_earlier_end(time)
         end = yield from self._token_of_end(event.stamp, token)
@@ -337,24 +335,19 @@ class ChangeStream:
             self._uuids[collection] = row.value if row is not None else None
         return self._uuids[collection]
 
-    def _emit(self, head: Mapping[str, Any], time: int, fields: Mapping[str, Any], token: ResumeToken) -> None:
-        """Add the common fields to an event, run it through the stream's pipeline, and queue the result."""
+    def _emit(
+        self, head: Document, time: int, fields: Mapping[str, Any], token: ResumeToken, *, may_be_marked: bool = False
+    ) -> None:
+        """Add the common fields to an event, and pass it to `_ready`."""
         now_ms = self._state.environment().now_ms
-        identity = token.encode()
         event: Document = {
-            "_id": identity,
+            "_id": token.encode(),
             **head,
             "clusterTime": timestamp_of(time or reading_time(now_ms)),
             "wallTime": DatetimeMS(wall_ms_at(time) if time else now_ms),
             **fields,
         }
-        for result in cast(Iterable[Document], self._run.feed([event])):  # these stages never wait
-            if result.get("_id") != identity:
-                what = "Encountered an event whose _id field, which contains the resume token, was modified by"
-                raise DocumentError(f"{what} the pipeline", Code.ChangeStreamFatalError, details=FINAL)
-            content = encode_result(result)
-            self._ready.append((content, token))
-            self._ready_bytes += len(content)
+        self._ready.add(event, token, may_be_marked=may_be_marked)
 
 
 def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream]:

@@ -5,7 +5,7 @@ earlier time. It need not repeat the commits that are known to precede that repl
 """
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from itertools import takewhile
 from typing import Final
 
@@ -15,17 +15,16 @@ _TIMES_MAX: Final = 50_000
 class OwnCommits:
     """The latest times of commits and replies, in the order in which they happened. It is only a hint.
 
-    It records nothing until a stream has run. Beside other gateways it knows nothing, as they can give the same times.
+    It records nothing until a stream has run. No other gateway gives the same inexact times, which have a tag.
     """
 
     def __init__(self) -> None:
         self.is_wanted = False
-        self.has_other_gateways: Callable[[], bool] = lambda: True
         self._times: OrderedDict[int, None] = OrderedDict()
 
     def add(self, times: Iterable[int]) -> None:
         """Note the times of acknowledged commits, or of a reply. A repeated time keeps its first place."""
-        if self.is_wanted and not self.has_other_gateways():
+        if self.is_wanted:
             self._times.update(dict.fromkeys(times))
             while len(self._times) > _TIMES_MAX:
                 self._times.popitem(last=False)
@@ -33,6 +32,6 @@ class OwnCommits:
     def before(self, time: int) -> set[int]:
         """Return the times before the first reply with this time, to which a program may have added 1."""
         meant = (time, time - 1)
-        if self.has_other_gateways() or self._times.keys().isdisjoint(meant):
+        if self._times.keys().isdisjoint(meant):
             return set()
         return set(takewhile(lambda one: one not in meant, self._times))

@@ -8,7 +8,13 @@ from typing import Any, Final, NamedTuple
 
 from bson import Timestamp
 
-from zkv.documents.store.changes.cluster_time import earliest_meant, is_reading_time, stamp_of, timestamp_of
+from zkv.documents.store.changes.cluster_time import (
+    earliest_meant,
+    first_needed,
+    is_reading_time,
+    stamp_of,
+    timestamp_of,
+)
 from zkv.lab.loads.driver import Document
 from zkv.lab.loads.load import WrongReply, expect
 from zkv.testing.checkers.history import ENDLESS_NS
@@ -19,7 +25,7 @@ _ENDS: Final = ("drop", "rename")
 
 
 class Event(NamedTuple):
-    """A change event. `names` has its collection, and for a rename also the target."""
+    """A change event. `names` has its collection, and for a rename also the target. `time` is its commit's."""
 
     time: Timestamp
     kind: str
@@ -35,7 +41,8 @@ def event_of(fields: Document) -> Event:
     """Convert an event of a stream that has the option `updateLookup`."""
     names = tuple([fields[name]["coll"] for name in ("ns", "to") if name in fields])
     identity, value = fields.get("documentKey", {}).get("_id"), (fields.get("fullDocument") or {}).get("value", "")
-    return Event(fields["clusterTime"], fields["operationType"], names, identity, value)
+    time = timestamp_of(first_needed(stamp_of(fields["clusterTime"])))
+    return Event(time, fields["operationType"], names, identity, value)
 
 
 class Commit(NamedTuple):
@@ -144,16 +151,10 @@ class EventLog:
     def check_start_at_time(self, reading: Reading) -> None:
         """Check that the stream has the events from its time on, as far as it was read, and no others."""
         assert reading.time is not None
-        first = min(max(reading.events[0].time, self._earliest_allowed(reading.time)), reading.time)
+        # After a fault, any commit can count as late for an inexact time.
+        first = reading.time if is_exact(reading.time) else min(reading.events[0].time, reading.time)
         wanted = self.events_from(reading.name, first)[: len(reading.events)]
         expect_events(reading.events, wanted, f"the stream of {reading.name or 'the database'} from {reading.time}")
-
-    def _earliest_allowed(self, time: Timestamp) -> Timestamp:
-        """One increment after a commit with several events, a stream may repeat that commit."""
-        if not is_exact(time):  # after a fault, any commit can count as late
-            return Timestamp(0, 0)
-        before = timestamp_of(stamp_of(time) - 1)
-        return before if len([event for event in self.events if event.time == before]) > 1 else time
 
     def check_start_now(self, reading: Reading, commits: Sequence[Commit]) -> None:
         """Check that a stream of the database has the commits after its start, as far as it was read, and no older."""

@@ -19,7 +19,7 @@ from zkv.core.client import admin
 from zkv.documents.errors import Code
 from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue
-from zkv.documents.store.changes.cluster_time import is_reading_time, stamp_of
+from zkv.documents.store.changes.cluster_time import OF_LAST_EVENT, is_reading_time, marked, stamp_of, timestamp_of
 from zkv.documents.store.layout import keys
 from zkv.lab.loads.driver import DATABASE, Document, Driver
 from zkv.lab.loads.load import Scale, Step, WrongReply, expect, persist
@@ -142,8 +142,10 @@ class StreamTimes(Use, MongoLoad):
                 await self._read(reading, waits)
 
     def _from_event(self, time: Timestamp) -> Reading:
-        """Return a stream from this time, or from one increment later, as programs begin after an event."""
-        return Reading(self.rng.choice(("", "", *NAMES)), Timestamp(time.time, time.inc + self.rng.choice((0, 0, 1))))
+        """Return a stream from this commit, or from one increment after its last event, as programs begin."""
+        times, stamp = [event.time for event in self._whole.events], stamp_of(time)
+        last = stamp if times.count(time) == 1 and time < times[-1] else marked(stamp, OF_LAST_EVENT)
+        return Reading(self.rng.choice(("", "", *NAMES)), timestamp_of(self.rng.choice((stamp, stamp, last + 1))))
 
     async def _read(self, reading: Reading, waits: int, is_enough: Callable[[], bool] | None = None) -> None:
         """Open or resume the stream at any gateway, and ask for events `waits` times, or until they are enough."""

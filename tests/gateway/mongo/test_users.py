@@ -83,10 +83,57 @@ def test_writes_cannot_be_revoked_while_db_admin_permits_them(secured: Secured) 
 def test_a_grant_does_not_undo_a_concurrent_revocation(secured: Secured) -> None:
     create(secured, "readWrite")
     revoke = {"revokeRolesFromUser": "ada", "roles": ["readWrite"], "$db": "shop"}
-    grant = {"grantRolesToUser": "ada", "roles": ["read"], "$db": "shop2"}
+    grant = {"grantRolesToUser": "ada", "roles": [{"role": "read", "db": "shop2"}], "$db": "shop"}
     tasks = [secured.loop.create_task(secured.send("admin", frame(one), at)) for at, one in enumerate((revoke, grant))]
     secured.loop.run_until_complete(asyncio.wait(tasks))
     assert rights(secured)[:2] == ["-", "read"]
+
+
+@pytest.mark.parametrize(("home", "other"), [("shop", "blog"), ("shop", "admin"), ("admin", "shop")])
+def test_only_its_own_database_finds_a_user(secured: Secured, home: str, other: str) -> None:
+    given = [{"role": "read", "db": "shop"}]
+    create(secured, *given, **{"$db": home})
+    changes = [{name: "ada", "roles": given} for name in ("revokeRolesFromUser", "grantRolesToUser", "updateUser")]
+    for command in (*changes, {"updateUser": "ada", "pwd": "new"}, {"dropUser": "ada"}):
+        for asked, database, is_found in (
+            *[(asked, one, one == home) for asked in ("ada", 1) for one in (home, other)],
+            *[(asked, other, True) for asked in ({"user": "ada", "db": home}, {"forAllDBs": True})],
+        ):
+            users = secured.ok("admin", {"usersInfo": asked, "$db": database})["users"]
+            assert [one["db"] for one in users if one["user"] == "ada"] == [home] * is_found
+        assert secured.run("admin", command | {"$db": other})["code"] == Code.UserNotFound
+        secured.ok("admin", command | {"$db": home})
+
+
+def test_a_user_without_a_recorded_database_belongs_to_admin_and_those_of_its_roles(secured: Secured) -> None:
+    secured.ok("admin", {"grantRolesToUser": "none", "roles": [{"role": "read", "db": "shop"}], "$db": "admin"})
+    assert secured.run("admin", {"dropUser": "none", "$db": "blog"})["code"] == Code.UserNotFound
+    secured.ok("admin", {"dropUser": "none"})
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        {"collMod": "people", "validator": {}},
+        {"collMod": "people", "validationLevel": "off"},
+        {"collMod": "people", "validationAction": "warn"},
+        {"insert": "people", "documents": [{}], "bypassDocumentValidation": True},
+        {"update": "people", "updates": [{"q": {}, "u": {}, "upsert": True}], "bypassDocumentValidation": True},
+        {"findAndModify": "people", "update": {}, "upsert": True, "bypassDocumentValidation": True},
+        {"aggregate": "pets", "pipeline": [{"$out": "people"}], "cursor": {}, "bypassDocumentValidation": True},
+        {"aggregate": "pets", "pipeline": [{"$merge": "people"}], "cursor": {}, "bypassDocumentValidation": True},
+    ],
+    ids=str,
+)
+def test_read_write_cannot_pass_a_validator(secured: Secured, command: dict) -> None:
+    secured.ok("admin", {"create": "people", "validator": {"name": {"$exists": True}}})
+    secured.insert("shop.pets", {})
+    create(secured, "readWrite", {"role": "dbOwner", "db": "blog"})
+    assert secured.run("ada", command)["code"] == Code.Unauthorized
+    assert secured.run("ada", {"insert": "people", "documents": [{}]})["writeErrors"][0]["code"] == 121
+    secured.ok("database", command)
+    secured.ok("admin", {"grantRolesToUser": "ada", "roles": ["dbAdmin"]})
+    secured.ok("ada", command)
 
 
 def test_a_client_without_a_login_adds_no_further_user(secured: Secured) -> None:

@@ -283,6 +283,11 @@ class Call:
             self.rights = Rights(self.caller, self.declared.on_data, opened, self._tenant)
         self.confirm()
 
+    def pass_validators(self) -> None:
+        """Make the command's writes require the right to change or bypass a validator."""
+        if self.rights is not None:
+            self.rights.passes_validators = True
+
     def require_cluster(self) -> None:
         """Raise ZkvError unless the client may read the cluster. The command's cursor needs that right, too."""
         (self.rights or Rights(self.caller, Right.READ)).require_cluster()
@@ -380,6 +385,7 @@ class Call:
         if self._tenant is not None:
             store = store.in_tenant(self._tenant)
         if self.command.get("bypassDocumentValidation"):
+            self.pass_validators()
             store = store.without_validation()
         if (allows_disk := self.command.get("allowDiskUse")) is not None and not allows_disk:
             store = store.without_disk()

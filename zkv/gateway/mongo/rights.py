@@ -21,6 +21,7 @@ from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE
 from zkv.errors import AccessDeniedError
 from zkv.gateway.access.caller import Caller
+from zkv.gateway.mongo import roles
 
 _RANKS: Final = {right: rank for rank, right in enumerate(Right)}
 
@@ -75,13 +76,14 @@ class Rights(Authority):
     A grant on one tenant counts only for `tenant`, the result of `tenant_for` to which the command's store keeps.
     """
 
-    __slots__ = ("_caller", "_confirmed", "_reads_cluster", "_tenant", "least", "opened")
+    __slots__ = ("_caller", "_confirmed", "_reads_cluster", "_tenant", "least", "opened", "passes_validators")
 
     def __init__(
         self, caller: Caller, least: Right, opened: Opened | None = None, tenant: Tenant | None = None
     ) -> None:
         self._tenant = tenant if isinstance(tenant, GrantedTenant) else None
         self.least = least
+        self.passes_validators = False  # the command changes or bypasses the validators of what it writes
         self.opened: Opened = {} if opened is None else opened
         self._caller = caller
         self._reads_cluster = False
@@ -119,6 +121,8 @@ class Rights(Authority):
 
         An invalid name raises DocumentError.
         """
+        if self.passes_validators and right is Right.WRITE:
+            roles.require_more_than_read_write(self._caller, _names(namespace))
         if _RANKS[right] < _RANKS[self.least]:
             right = self.least
         known = self.opened.get(namespace) or self.opened.get(Namespace(namespace.database, ALL))

@@ -39,12 +39,8 @@ from zkv.gateway.mongo.handlers import command
 from zkv.gateway.mongo.raw_replies import cursor_reply
 from zkv.gateway.mongo.rights import granted_databases
 
-_OPTIONS: Final[Fields] = {
-    "validator": DOCUMENT,
-    "validationLevel": TEXT,
-    "validationAction": TEXT,
-    IMAGES: document_of(enabled=FLAG),
-}
+_VALIDATION: Final[Fields] = {"validator": DOCUMENT, "validationLevel": TEXT, "validationAction": TEXT}
+_OPTIONS: Final[Fields] = {**_VALIDATION, IMAGES: document_of(enabled=FLAG)}
 # The store refuses the options that would change what a collection does.
 _CREATE_FIELDS: Final[Fields] = {
     **_OPTIONS,
@@ -95,6 +91,8 @@ async def _exists(call: Call, options: Mapping[str, Any]) -> bool:
 )
 async def modify(call: Call) -> Reply:
     """Change which documents a collection accepts, an option of an index, or the definition of a view."""
+    if not _VALIDATION.keys().isdisjoint(call.command):
+        call.pass_validators()
     return {**await call.run(call.store.modify_collection(call.namespace, call.options)), "ok": 1.0}
 
 

@@ -14,7 +14,6 @@ from zkv.gateway.mongo.call import Call, Reply
 from zkv.gateway.mongo.command_fields import ANY, DOCUMENT, FLAG, INTEGER, TEXT
 from zkv.gateway.mongo.command_table import Needs
 from zkv.gateway.mongo.handlers import command
-from zkv.gateway.mongo.owners_and_user_shares import USERS_DATABASE
 
 MECHANISM: Final = "SCRAM-SHA-256"
 _CONVERSATION: Final = 1  # a connection has one at a time
@@ -124,8 +123,8 @@ async def connection_status(call: Call) -> Reply:
     user = find_user(rules.policy, name)
     own = user.roles if user is not None else ()
     info: dict[str, object] = {
-        "authenticatedUsers": [{"user": name, "db": USERS_DATABASE}] if user is not None else [],
-        "authenticatedUserRoles": list(map(roles.described, own)),
+        "authenticatedUsers": [{"user": name, "db": roles.databases_of(user)[0]}] if user is not None else [],
+        "authenticatedUserRoles": roles.described_roles(own),
     }
     if call.command.get("showPrivileges"):
         info["authenticatedUserPrivileges"] = roles.privileges(rules.policy, own)

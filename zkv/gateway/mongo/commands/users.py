@@ -1,4 +1,4 @@
-"""Commands about users and roles. Users belong to the cluster, so a name means the same user in every database."""
+"""Commands about users and roles. A name has one user in the cluster, and only its own database manages that user."""
 
 from collections.abc import Callable, Set
 from typing import Any, Final
@@ -22,6 +22,7 @@ from zkv.gateway.mongo.handlers import command
 from zkv.gateway.mongo.owners_and_user_shares import USERS_DATABASE
 
 _USER_EXISTS: Final = 51003
+_ALL_DATABASES: Final = {"forAllDBs": True}
 _SHOWN: Final[Fields] = dict.fromkeys(("showPrivileges", "showAuthenticationRestrictions"), FLAG)
 _USER_FIELDS: Final[Fields] = {
     "pwd": TEXT,
@@ -41,8 +42,10 @@ async def create_user(call: Call) -> Reply:
     if call.command.get("pwd") is None or call.command.get("roles") is None:
         raise DocumentError("createUser needs the fields pwd and roles", Code.BadValue)
     if find_user(policy, name) is not None:
-        raise DocumentError(f'User "{name}" already exists; zkv has the same users in all databases', _USER_EXISTS)
-    given = _given_roles(call, policy)
+        raise DocumentError(
+            f'User "{name}" already exists; in zkv, all databases share the names of users', _USER_EXISTS
+        )
+    given = _given_roles(call, policy) | roles.home_roles(call.database)
     request = requests.add_user(name, await _verifier(call), given)
     await _add_roles(call, policy, given, given)
     return await _change(call, request)
@@ -93,8 +96,9 @@ async def _policy(call: Call) -> AccessPolicy:
 def _user(call: Call, policy: AccessPolicy) -> AnyUser:
     name = call.text(call.name)
     user = find_user(policy, name)
-    if user is None:
-        raise DocumentError(f"User '{name[:100]}@{call.database}' not found", Code.UserNotFound)
+    if user is None or call.database not in roles.databases_of(user):
+        other = "" if user is None else f"; the user of that name belongs to the database {roles.databases_of(user)[0]}"
+        raise DocumentError(f"User '{name[:100]}@{call.database}' not found{other}", Code.UserNotFound)
     return user
 
 
@@ -119,20 +123,20 @@ async def _change_roles(call: Call, change: RolesChange, verifier: Verifier | No
         policy = await _policy(call)
         user = _user(call, policy)
         own = {name for name in user.roles if grants_of(policy, name)}  # a removed role permits nothing
-        wanted = change(own, _given_roles(call, policy))
+        wanted = change(own, _given_roles(call, policy)) | set(filter(roles.is_home, own))
         await _add_roles(call, policy, wanted, wanted - own)
         return await _change(call, requests.change_user(user.name, verifier, wanted))
 
 
 async def _add_roles(call: Call, policy: AccessPolicy, wanted: Set[str], added: Set[str]) -> None:
-    """Create the zkv role for each built-in MongoDB role in `added` that is used for the first time.
+    """Create each of the gateway's own roles in `added` that is used for the first time.
 
     `wanted` has all roles that the user will have. First `roles.require_no_excess` checks them, and can refuse the
     change.
     """
     roles.require_no_excess(policy, wanted, added)
     for name in sorted(added):
-        if (grant := roles.built_in(name)) is not None and not grants_of(policy, name):
+        if (grant := roles.own_grant(name)) is not None and not grants_of(policy, name):
             await _send(call, requests.grant(name, grant.right, grant.tables))
 
 
@@ -155,22 +159,23 @@ async def _change(call: Call, request: AdminRequest[None]) -> Reply:
     fields={**_SHOWN, "showCredentials": FLAG, "showCustomData": FLAG, "filter": DOCUMENT},
 )
 async def users_info(call: Call) -> Reply:
-    """The named users or all, without credentials. Without admin on the cluster, a user sees only itself."""
+    """The named users, or those of the database. Without admin on the cluster, a user sees only itself."""
     call.refuse("showCredentials")
     policy, own = call.gateway.access.rules.policy, call.peer.login.user if call.peer.login is not None else ""
     sees_all, names = call.caller.may(Right.ADMIN, CLUSTER), _asked(call)
-    wanted = None if names is None else {roles.named(one, "user", "")[0] for one in names}
-    users = [
-        user for user in policy.users if (sees_all or user.name == own) and (wanted is None or user.name in wanted)
-    ]
+    users = [user for user in policy.users if sees_all or user.name == own]
+    if call.command[call.name] != _ALL_DATABASES:
+        wanted = {roles.named(one, "user", call.database) for one in names or ()}
+        wanted |= {(user.name, call.database) for user in users if names is None}
+        users = [user for user in users if any((user.name, one) in wanted for one in roles.databases_of(user))]
     found = [_described_user(call, policy, user) for user in users]
     spec = call.document("filter")
     return {"users": await call.run(at_once(lambda: list(filter(compile_filter(spec).matches, found)))), "ok": 1.0}
 
 
 def _described_user(call: Call, policy: AccessPolicy, user: AnyUser) -> dict[str, Any]:
-    own = list(map(roles.described, user.roles))
-    found: dict[str, Any] = {"_id": f"{USERS_DATABASE}.{user.name}", "user": user.name, "db": USERS_DATABASE}
+    own, database = roles.described_roles(user.roles), roles.databases_of(user)[0]
+    found: dict[str, Any] = {"_id": f"{database}.{user.name}", "user": user.name, "db": database}
     found |= {"roles": own, "mechanisms": [MECHANISM]}
     if call.command.get("showPrivileges"):
         found |= {"inheritedRoles": own, "inheritedPrivileges": roles.privileges(policy, user.roles)}
@@ -182,7 +187,7 @@ async def roles_info(call: Call) -> Reply:
     """The named roles, or those of the database. Without admin on the cluster, a user sees only its own."""
     policy, login, asked = call.gateway.access.rules.policy, call.peer.login, _asked(call)
     if asked is None:
-        names = [one.name for one in policy.roles if call.database == USERS_DATABASE and not roles.built_in(one.name)]
+        names = [one.name for one in policy.roles if call.database == USERS_DATABASE and not roles.own_grant(one.name)]
         names += roles.built_in_names(call.database) if call.command.get("showBuiltinRoles") else []
     else:
         names = [roles.name_of(one, call.database) for one in asked]
@@ -204,6 +209,6 @@ def _described_role(call: Call, policy: AccessPolicy, name: str) -> dict[str, An
 def _asked(call: Call) -> list[object] | None:
     """Return the users or roles that the command asks about, or None if it asks about all."""
     given = call.command[call.name]
-    if isinstance(given, int | float) or given == {"forAllDBs": True}:
+    if isinstance(given, int | float) or given == _ALL_DATABASES:
         return None
     return given if isinstance(given, list) else [given]

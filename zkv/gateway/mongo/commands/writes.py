@@ -21,6 +21,7 @@ from zkv.gateway.mongo.command_fields import (
 from zkv.gateway.mongo.command_table import Needs
 from zkv.gateway.mongo.handlers import command
 
+_MISSING_FIELD: Final = 40414
 _CHANGE: Final = either(DOCUMENT, ARRAY)
 _ORDERED: Final[Fields] = {"ordered": BOOLEAN, "bypassDocumentValidation": FLAG, "let": DOCUMENT}
 _OF_QUERY: Final[Fields] = {"hint": HINT, "collation": DOCUMENT}
@@ -73,6 +74,8 @@ async def delete(call: Call) -> Reply:
     """Delete documents."""
     statements = call.written = await call.statements("deletes")
     _check_size(len(statements))
+    if any("limit" not in one for one in statements):
+        raise DocumentError("BSON field 'delete.deletes.limit' is missing but a required field", _MISSING_FIELD)
     ordered, let = _is_ordered(call), call.document("let")
     steps = call.store.delete(call.namespace, statements, ordered=ordered, retry=_retry_id(call), let=let)
     return {**await call.run(steps), "ok": 1.0}

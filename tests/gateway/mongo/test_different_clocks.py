@@ -9,7 +9,7 @@ from zkv.core.client.scan import VersionedRow
 from zkv.documents.errors import Code
 from zkv.documents.store.layout.keys import GATEWAY_MARK, GATEWAY_MEMBERS
 from zkv.gateway.mongo.call import Gateway
-from zkv.gateway.mongo.replica_set import ReplicaSet
+from zkv.gateway.mongo.replica_set import _PRIMARY, ReplicaSet
 from zkv.net import machine
 
 FIND = {"find": "people"}
@@ -223,7 +223,7 @@ def add_gateway(shop, number):
 
 def read_list_of_gateways(shop):
     names = [GATEWAY_MARK + b"%016x" % gateway.replica_set.number for gateway in shop.gateways]
-    rows = [VersionedRow(GATEWAY_MEMBERS + name, b"a:1", 1) for name in names]
+    rows = [VersionedRow(key, b"a:1", 1) for key in (_PRIMARY, *[GATEWAY_MEMBERS + name for name in names])]
     for gateway in shop.gateways:
         shop.loop.run_until_complete(gateway.replica_set._apply(rows))
 

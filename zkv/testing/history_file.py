@@ -3,7 +3,7 @@
 import time
 from pathlib import Path
 from types import TracebackType
-from typing import NamedTuple, Self
+from typing import Any, NamedTuple, Self
 
 from zkv.core.client.operations import Receipt
 from zkv.errors import ConditionFailed, Effect, ZkvError
@@ -18,7 +18,7 @@ def now_ns() -> int:
 
 
 def ending_of(
-    verb: Verb, result: Receipt[object] | Outcome | ZkvError, *, stale: bool
+    verb: Verb, result: Receipt[Any] | Outcome | ZkvError, *, stale: bool
 ) -> tuple[Outcome | None, Effect, int | None]:
     """Return the outcome, the effect and the staleness bound that a history records for this result or error."""
     if isinstance(result, ConditionFailed):

@@ -14,12 +14,14 @@ from zkv.core.client.request import Request
 from zkv.core.formats import apps
 from zkv.core.formats.queues import DELIMITER
 from zkv.core.formats.tables import is_of_gateways
-from zkv.errors import ZkvError
+from zkv.errors import Unavailable, ZkvError
 from zkv.monitoring.apps import SECTIONS, search_apps
 from zkv.monitoring.queues import QueueStatus, find_queues, read_status
+from zkv.net import machine
 
 _SEARCH_S: Final = 2.0
 _APPS_S: Final = 1.0
+_SHARED_S: Final = 1.0
 _EMPTY_READS_MAX: Final = 20  # in a row without a queue; a table with the delimiter can have any other rows
 
 
@@ -48,25 +50,35 @@ class AppSearch:
         self._found: set[str] = set()  # by the latest pass
         self._earlier: set[str] = set()  # before it; this is empty once that pass is whole
         self._requests = 0
+        self._ended_s = float("-inf")  # of the last whole pass
 
     async def names(self) -> AppNames:
         """Wait a limited time for the pass. The names are complete only if it ends meanwhile, without an error."""
         if all(table.name != apps.TABLE for table in (await self._client.shard_map()).tables):
             return AppNames([], is_complete=True)
-        if self._pass is None or self._pass.done():
-            self._pass = start(self._search())
-        running, before = self._pass, self._requests
+        running, before = self._running(), self._requests
         await asyncio.wait([running], timeout=_APPS_S)
         names = sorted(self._found | self._earlier)
         if running.done():
             return AppNames(names, running.result(), not running.result())
         return AppNames(names, is_complete=False, is_stuck=self._requests == before)
 
+    async def all_names(self) -> list[str]:
+        """Wait for a whole pass, unless one has just ended. The table must exist. Raises Unavailable."""
+        if machine.monotonic_s() > self._ended_s + _SHARED_S and not await asyncio.shield(self._running()):
+            raise Unavailable("apps can be missing, because a shard does not answer")
+        return sorted(self._found | self._earlier)
+
+    def _running(self) -> asyncio.Task[bool]:
+        if self._pass is None or self._pass.done():
+            self._pass = start(self._search())
+        return self._pass
+
     async def _search(self) -> bool:
         """Run one pass, and return whether it was whole. A silent shard holds up only its own section."""
         self._found, self._earlier = set(), self._found | self._earlier
         if is_whole := all(await asyncio.gather(*map(self._search_in, SECTIONS))):
-            self._earlier = set()
+            self._earlier, self._ended_s = set(), machine.monotonic_s()
         return is_whole
 
     async def _search_in(self, section: Span) -> bool:

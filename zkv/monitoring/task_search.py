@@ -34,12 +34,18 @@ _SHARE_ROWS_MIN: Final = 8
 _SUBQUEUE_ROWS: Final = 32
 
 
-def find_task_problems(state: ClusterState, app: str | None = None) -> Steps[list[TaskProblem]]:
-    """Search one app, or all, which needs the right to read their whole table. Raises ZkvError."""
-    if state.map.table(apps.TABLE) is None or state.wall_s is None or not state.serves:
+def can_have_tasks(state: ClusterState) -> bool:
+    """Whether the tasks of this cluster are searched."""
+    return state.map.table(apps.TABLE) is not None and state.wall_s is not None and state.serves
+
+
+def find_task_problems(state: ClusterState, names: Sequence[str] | None = None) -> Steps[list[TaskProblem]]:
+    """Search the apps with these names, or all, which needs the right to read their whole table. Raises ZkvError."""
+    if not can_have_tasks(state):
         return []
+    assert state.wall_s is not None
     found: list[TaskProblem] = []
-    for name in (yield from all_apps()) if app is None else [app]:
+    for name in (yield from all_apps()) if names is None else names:
         for queue in (yield from stored_queues(name)):
             with suppress(CodecError, InvalidRequest):  # a foreign row must not hide the problems of other queues
                 found += yield from problems_of_queue(TaskRows(name, queue), int(state.wall_s * 1_000))

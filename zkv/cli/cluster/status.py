@@ -321,7 +321,7 @@ def load_whole_state(client: zkv.Client, app: str | None = None) -> ClusterState
     if app is not None and state.serves:
         if state.map.table(apps.TABLE) is None or not run(client.ask, stored_queues(app)):
             return replace(state, tasks_error=f"app {app} has no job, worker or schedule; check its name")
-        return replace(state, tasks=run(client.ask, find_task_problems(state, app)))
+        return replace(state, tasks=run(client.ask, find_task_problems(state, [app])))
     try:
         return replace(state, tasks=run(client.ask, find_task_problems(state), GATEWAYS_S))
     except ZkvError as error:  # the user lacks the right, or a shard does not answer

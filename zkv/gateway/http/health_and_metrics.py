@@ -51,7 +51,7 @@ class Overview:
         self._routes = routes
         self._statuses = statuses
         self._commits = RecentCommits()
-        apps = AppSearch(client)
+        self._apps = apps = AppSearch(client)
         self._queues = SharedResult(lambda: read_all_queues(client, apps), _AGE_S)
         self._schemas = _schemas()  # now, so that no request waits for the disk
 
@@ -99,7 +99,7 @@ class Overview:
         """Query the cluster's state, and return its metrics and this gateway's in Prometheus's text format."""
         metrics, statuses = prometheus.Metrics(), await self._statuses.get()
         state, queues = await asyncio.gather(
-            read_cluster_state(self._client, statuses, self._commits), self._queues.get()
+            read_cluster_state(self._client, statuses, self._commits, self._apps), self._queues.get()
         )
         await asyncio.to_thread(add_cluster, metrics, statuses, state)  # thousands of shards would delay other clients
         for found in queues:

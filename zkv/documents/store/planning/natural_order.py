@@ -71,7 +71,7 @@ class NaturalOrder(NamedTuple):
             for ids in (_NUMBERS, KeyRange(_BY_WRITES.high))
         )
         strings = CompleteSource(opened, _ByWrites(opened, _BY_WRITES, reverse=self.reverse))
-        sources = [_Numbers(opened, below, reverse=self.reverse), strings, above]
+        sources: list[Source] = [_Numbers(opened, below, reverse=self.reverse), strings, above]
         return ChainedSource(sources[::-1] if self.reverse else sources, overlap=False)
 
     def stage(self) -> Document:

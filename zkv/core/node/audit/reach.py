@@ -1,6 +1,7 @@
 """Finds the tenants that a request to the table `documents` can read or change."""
 
 import re
+from operator import itemgetter
 from typing import Final
 
 from zkv.core.access.rules import Right
@@ -8,6 +9,7 @@ from zkv.core.formats import apps, tenants
 from zkv.core.node.app_rights.request_needs import GROUPS, OPERATIONS
 from zkv.core.node.app_rights.row_needs import Forbidden, RowNeeds
 from zkv.core.shard.atomic_batch import AtomicOperation
+from zkv.core.shard.commands import ReadGroup
 from zkv.core.shard.request_groups import Group
 from zkv.core.shardmap.partitioner import after_prefix
 
@@ -15,6 +17,7 @@ EVERY: Final = b"*"
 _PREFIX_BYTES_MAX: Final = 100  # above the size of any `data_prefix`
 _ROW_PATTERN: Final = tenants.CATALOGUE_PATTERN + tenants.TENANT_ROW + b".*"
 _OF_TENANT: Final = re.compile(tenants.PREFIX_PATTERN + b"|" + _ROW_PATTERN, re.DOTALL)
+_WHOLE: Final = itemgetter(0)
 # What a `data_prefix` can begin with, before and after the end of its app's name.
 BEFORE_APP: Final = re.compile(rb"[0-9a-f]{0,%d}(?:\.(?:%b)?)?" % (apps.DIGITS, apps.NAME_PATTERN.encode()))
 _IN_APP: Final = re.compile(rb"([0-9a-f]{%d}\.[^.]+\.)(?:t(?:\.[0-9a-f]*)?)?" % apps.DIGITS)
@@ -33,6 +36,9 @@ class Reach(RowNeeds):
 
     def add_group(self, group: Group) -> None:
         """Add the rows of a request group. One that no right on an app permits, such as a backup, can reach all."""
+        if isinstance(group, ReadGroup):  # as `key` for each of its keys, but faster
+            self.subjects.update(map(_WHOLE, filter(None, map(_OF_TENANT.match, group.keys))))
+            return
         try:
             GROUPS[type(group)](self, group)
         except Forbidden:
@@ -74,6 +80,6 @@ class Reach(RowNeeds):
 
     def range(self, start: bytes, end: bytes) -> None:
         prefix = start.partition(b"/")[0][:_PREFIX_BYTES_MAX]
-        while prefix and not b"" < end <= after_prefix(prefix):
+        while prefix and not end.startswith(prefix) and not b"" < end <= after_prefix(prefix):
             prefix = prefix[:-1]
         self.prefix(Right.READ, prefix)

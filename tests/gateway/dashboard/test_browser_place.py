@@ -239,6 +239,17 @@ def test_a_row_is_edited_by_keyboard(page: Page, cluster: Cluster) -> None:
     await_focus(page, "#items a", name)
 
 
+def test_the_focus_stays_on_a_source_after_a_reload_of_the_sources(page: Page) -> None:
+    page.find("#to-data").click()
+    page.find("#tables a", "default").send_keys(DOWN)
+    press(page, ENTER)
+    page.find("#source-name", "queues")
+    page.find("#to-tenants").click()
+    page.browser.back()
+    wait_until(lambda: not page.browser.execute_script("return isLoading()"), "the sources are read")
+    await_focus(page, "#tables a", "queues")
+
+
 def test_the_focus_stays_after_pause_retry_and_back(page: Page) -> None:
     page.find("#to-tenants").send_keys(ENTER)
     page.find("#tenant-total", "in all")

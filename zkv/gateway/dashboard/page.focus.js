@@ -10,11 +10,12 @@ let standIn = null; // a section that has the focus until that successor appears
 
 const shownPage = () => document.querySelector("main:not([hidden])");
 const isUsable = control => control !== document.body && control.checkVisibility({visibilityProperty: true}) && !control.disabled;
-const controlsIn = box => box ? [...box.querySelectorAll(CONTROLS)].filter(isUsable) : [];
+const allControlsIn = box => box.matches(CONTROLS) ? [box] : [...box.querySelectorAll(CONTROLS)];
+const controlsIn = box => box ? allControlsIn(box).filter(isUsable) : [];
 
 /** Controls with the same `data-focus` can take each other's place. */
 const labelOf = control => control && (control.dataset.focus ?? control.dataset.dialog ?? control.getAttribute("href") ?? control.ariaLabel ?? control.textContent);
-const rowLabel = row => labelOf(row.querySelector(CONTROLS));
+const rowLabel = row => labelOf(allControlsIn(row)[0]);
 
 function workAt(control) {
   const row = control.closest(".rows > *");
@@ -57,14 +58,14 @@ function changeWork(before, link, isTraversal) {
 /** Tab stops at the row that has the focus, or else at the selected one, or else at the first one in view. */
 function chooseTabStop(list) {
   const rows = [...list.children], {top} = (list.closest(".scroll, nav") ?? list).getBoundingClientRect();
-  const isSelected = row => row.matches("[aria-current], :has([aria-current])"), controls = row => row.matches(CONTROLS) ? [row] : row.querySelectorAll(CONTROLS);
-  const usable = rows.filter(row => controls(row).length);
+  const isSelected = row => row.matches("[aria-current], :has([aria-current])");
+  const usable = rows.filter(row => allControlsIn(row).length);
   const stop = usable.find(row => row.contains(document.activeElement)) ?? usable.find(isSelected) ?? usable.find(row => row.getBoundingClientRect().top >= top);
-  for (const row of usable) for (const control of controls(row)) control.tabIndex = row === stop ? 0 : -1;
+  for (const row of usable) for (const control of allControlsIn(row)) control.tabIndex = row === stop ? 0 : -1;
 }
 
 function stepInList(list, step) {
-  const firsts = [...list.children].map(row => row.matches(CONTROLS) ? row : row.querySelector(CONTROLS)).filter(Boolean);
+  const firsts = [...list.children].map(row => allControlsIn(row)[0]).filter(Boolean);
   const at = firsts.findIndex(first => first.closest(".rows > *").contains(document.activeElement));
   firsts[Math.max(0, Math.min(at + step, firsts.length - 1))].focus();
 }

@@ -28,8 +28,9 @@ class Position {
   restore() {
     if (!this.scroller.isConnected) return positions.delete(this);
     if (!this.scroller.checkVisibility()) return this.wanted ??= knownPositions.get(this.key);
-    if (this.wanted) this.scroller.scrollTop = this.wanted.top;
-    if (this.isWhole()) this.wanted = null;
+    const {wanted} = this;
+    if (wanted) this.scroller.scrollTop = wanted.top;
+    if (wanted && (this.isWhole() || !(wanted.top || wanted.rows))) this.wanted = null;
     this.remember();
   }
 }

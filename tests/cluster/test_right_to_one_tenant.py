@@ -25,6 +25,7 @@ from zkv.client.documents import copies
 from zkv.core.access.scram import ITERATIONS_MIN, make_verifier
 from zkv.core.client.users import requests
 from zkv.core.formats import apps, tenants
+from zkv.documents.store.catalogue import placements
 from zkv.net.keys import PROCESS_KEYS
 from zkv.testing import Cluster
 
@@ -156,6 +157,18 @@ def test_the_client_reads_nothing_else_and_changes_nothing(sam: Billing) -> None
         own = [sam.send.enqueue, sam.total, lambda: list(app.jobs()), lambda: list(sam.files.aggregate(join))]
         own += [lambda: sam.bills.insert_one(Bill(9, "")), lambda: sam.bills.delete_many({}), sam.files.drop]
         assert "secret" not in str([texts, refusals(own + shared)])
+
+
+def test_a_name_that_is_also_shared_is_read_unless_its_adoption_is_incomplete(owner: Billing, sam: Billing) -> None:
+    client = owner.app.client
+    for name, state in ("adopted", placements.ADOPTED), ("copying", placements.COPYING):
+        for database in "billing", "billing:acme":
+            client.documents(database)[name].insert_one({"_id": database})
+        client.put(placements.record_key("billing", name), state, table=apps.TABLE)
+    with sam.app.tenant("acme"):
+        assert list(sam.app.collection("adopted", per_tenant=True).find()) == [{"_id": "billing:acme"}]
+        with pytest.raises(zkv.InvalidRequest, match="is shared"):
+            sam.app.collection("copying", per_tenant=True).find_one({})
 
 
 def test_watchers_reports_and_copies_follow_the_tenant(owner: Billing, sam: Billing) -> None:

@@ -72,9 +72,7 @@ FAULTS = (
         "collection opened without a right",
         "45",
         "a user reads the collections of other databases",
-        Edit(
-            _GATEWAY + "mongo/rights.py", "self._caller.require(right, *(_names(", "self._caller.may(right, *(_names("
-        ),
+        Edit(_GATEWAY + "mongo/rights.py", "self._caller.require(right, *names)", "self._caller.may(right, *names)"),
         _TEST_OPENING + "::test_no_command_reaches_rows_beyond_the_grant",
     ),
     _fault(

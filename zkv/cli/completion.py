@@ -1,6 +1,6 @@
 """What Tab offers as a table or a node, in the user's shell and in `zkv shell`. Declare them as `autocompletion`."""
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import typer
 
@@ -25,7 +25,7 @@ def node_names(context: typer.Context) -> list[str]:
     return [] if shard_map is None else sorted(node.node for node in shard_map.nodes)
 
 
-def _shard_map(context: typer.Context) -> "MapSnapshot | None":
+def _shard_map(context: Any) -> "MapSnapshot | None":
     """Return None if the cluster does not answer soon, because a Tab shows no error."""
     from zkv.cli.options import connected  # its options refer to this module
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 _LISTS: Final = ("nodes", "tables", "shards", "coordinators", "gateways", "operators", "queues")
-ACCEPTED: Final = {  # the first words of a line, and what they mean
+ACCEPTED: Final[dict[tuple[str, ...], tuple[str, ...]]] = {  # the first words of a line, and what they mean
     **{(word,): ("--version",) for word in ("version", "-v", "-V")},
     **{(noun, verb): (name,) for name in _LISTS for noun in (name, name[:-1]) for verb in ("list", "ls")},
 }

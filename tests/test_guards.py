@@ -11,7 +11,7 @@ ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs/internals"
 RULE_PAGES = sorted(page.relative_to(DOCS).as_posix() for page in DOCS.glob("rules/*.md"))
 PAGES_WITH_TESTS = ["invariants.md", *RULE_PAGES, "time-outs.md", "testing.md", "simulator.md"]
-RULES = range(1, 123)
+RULES = range(1, 125)
 WITHOUT_MUTANT = {31}
 
 _HEADING = re.compile(r"^### Rule (\d+): .+$", re.MULTILINE)

@@ -178,22 +178,13 @@ def test_the_natural_order_is_that_of_rising_ids_or_of_the_writes() -> None:
     assert ids_of(shop.find(sort={"$natural": -1})) == ids_of(shop.find(hint={"$natural": -1})) == ids[::-1]
 
 
-@pytest.mark.parametrize("has_index", [False, True])
-@pytest.mark.parametrize("batches", [[[5, 3, 1]], [[2], [1], [3]], [[*range(1, 120)], [0]], [[*range(120)], [120]]])
-def test_the_natural_order_of_inserted_numbers_is_that_of_the_inserts(batches: list, has_index: bool) -> None:
-    shop = shop_with([], {"a": 1}) if has_index else Shop()
-    for batch in batches:
-        shop.insert(*({"_id": one} for one in batch))
-    ids = [one for batch in batches for one in batch]
-    assert ids_of(shop.find(sort={"$natural": -1})) == ids[::-1]
-    assert ids_of(shop.find(sort={"$natural": -1}, limit=1)) == ids[-1:]
-
-
-def test_an_update_moves_no_rising_number_in_the_natural_order() -> None:
+@pytest.mark.parametrize("ids", [[1, 2, 3], [2, 1, 3]])
+def test_an_update_moves_no_number_in_the_natural_order(ids: list[int]) -> None:
     shop = Shop()
-    shop.insert({"_id": 1}, {"_id": 2}, {"_id": 3})
+    shop.insert(*({"_id": one} for one in ids))
+    before = ids_of(shop.find(sort={"$natural": -1}))
     shop.run(shop.client.update(USERS, [{"q": {"_id": 1}, "u": {"a": 1}}]))
-    assert ids_of(shop.find(sort={"$natural": -1})) == [3, 2, 1]
+    assert ids_of(shop.find(sort={"$natural": -1})) == before == [3, 2, 1]
 
 
 @pytest.mark.rule(43)

@@ -30,11 +30,11 @@ from zkv.documents.store.layout.keys import DESCRIPTION, DOCUMENT, INDEXES, NOTE
 from zkv.documents.store.layout.uploads import Uploads
 from zkv.errors import TooLarge
 
-OWN_VERSIONS: Final = 2**62  # the versions of rows that only this transaction sees
+_OWN_VERSIONS: Final = 2**62  # the versions of rows that only this transaction sees
 ROW_OVERHEAD_BYTES: Final = 400  # of the Python objects for a row or a range that a transaction keeps
 _INSERTED_KEYS_MAX: Final = 100  # more new keys are sorted first
 _NOT_APPLIED: Final = Failed(ConditionError.NOT_APPLIED, 0)
-_INCREMENTED: Final = Incremented(0, OWN_VERSIONS)
+_INCREMENTED: Final = Incremented(0, _OWN_VERSIONS)
 _OF_ROWS: Final = frozenset((Put, PutIf, PutWithTtl, Delete, CheckVersion))
 _VALUE_OF: Final = attrgetter("value")
 
@@ -66,7 +66,7 @@ class Overlay:
 
     - Nothing reaches the table before the operations of `commit_operations` are committed.
     - A row is read by its key only once. `_read` keeps it, and its version becomes a condition of the commit.
-    - Rows in `_written` have versions above OWN_VERSIONS, so they never equal a stored version.
+    - Rows in `_written` have versions above _OWN_VERSIONS, so they never equal a stored version.
 
     `_increments` has the pending changes of counts, which need no read and so cause no conflict. `journal` describes
     the operations for change streams. The writers of documents add to it after each `write` that succeeds.
@@ -81,7 +81,7 @@ class Overlay:
         self._notes: dict[bytes, PutWithTtl] = {}  # each row has all notes of its collection
         self._sorted: list[bytes] = []  # this list and the next one together have the keys of `_written`
         self._unsorted: list[bytes] = []
-        self._version = OWN_VERSIONS
+        self._version = _OWN_VERSIONS
         self._read_bytes = 0
         self._written_bytes = 0
 
@@ -137,7 +137,7 @@ class Overlay:
         if key not in self._increments:
             return row
         total = int(row.value if row is not None else b"0") + self._increments[key]
-        return Row(row.version if row is not None else OWN_VERSIONS, b"%d" % total)
+        return Row(row.version if row is not None else _OWN_VERSIONS, b"%d" % total)
 
     def merge(self, page: ScanPage, covered: CheckRange, *, reverse: bool) -> ScanPage:
         """Apply the transaction's writes to a page from the table, which covers the range `covered`."""

@@ -1,9 +1,9 @@
 """Implements `$natural` order for a collection that is not capped, as near to the order of insertion as possible.
 
-Documents are stored by `_id`, and a row has only the version of its last write. Numbers, dates and ObjectIds usually
-rise with each insert, so their order is used, unless the versions prove that the numbers have not risen. A string,
-object or binary `_id` says nothing about insertion, so these documents come in the order of their last writes. The
-shards of a cut collection have no common order of writes, so there a query that must order such documents is refused.
+Documents are stored by `_id`. Numbers, dates and ObjectIds usually rise with each insert, so their order is used. A
+string, object or binary `_id` says nothing about insertion, so these documents come in the order of their last writes.
+The shards of a cut collection have no common order of writes, so there a query that must order such documents is
+refused.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,14 +13,12 @@ from zkv.documents.errors import Code, DocumentError
 from zkv.documents.meter import Hold, each, ordered
 from zkv.documents.query import compile_sort
 from zkv.documents.scalars.sizes import OBJECT_BYTES
-from zkv.documents.store.layout import limits, requests
+from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.bson_codec import Document
 from zkv.documents.store.layout.collection import Index
-from zkv.documents.store.layout.keys import COUNT, DESCRIPTION
 from zkv.documents.store.layout.parallel import RunAll
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.layout.stored_documents import Stored
-from zkv.documents.store.overlay import OWN_VERSIONS
 from zkv.documents.store.planning.min_max import Bounds, Hint
 from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.sources.chained_source import ChainedSource
@@ -31,7 +29,6 @@ from zkv.documents.values import order
 
 NATURAL: Final = "$natural"
 _BY_WRITES: Final = KeyRange(bytes([order.STRING]), bytes([order.OBJECT_ID]))
-_NUMBERS: Final = KeyRange(b"", _BY_WRITES.low)
 
 
 def natural_direction(sort: Mapping[str, Any], hint: Hint) -> int:
@@ -68,10 +65,9 @@ class NaturalOrder(NamedTuple):
         by_id = compile_sort({"_id": -1 if self.reverse else 1})
         below, above = (
             Plan(of_ids=ids, reverse=self.reverse, is_sorted=True).source(opened, by_id, run_all, None)
-            for ids in (_NUMBERS, KeyRange(_BY_WRITES.high))
+            for ids in (KeyRange(b"", _BY_WRITES.low), KeyRange(_BY_WRITES.high))
         )
-        strings = CompleteSource(opened, _ByWrites(opened, _BY_WRITES, reverse=self.reverse))
-        sources: list[Source] = [_Numbers(opened, below, reverse=self.reverse), strings, above]
+        sources = [below, CompleteSource(opened, _ByWrites(opened, reverse=self.reverse)), above]
         return ChainedSource(sources[::-1] if self.reverse else sources, overlap=False)
 
     def stage(self) -> Document:
@@ -79,57 +75,14 @@ class NaturalOrder(NamedTuple):
         return {"stage": "COLLSCAN", "direction": "backward" if self.reverse else "forward"}
 
 
-class _Numbers:
-    """A `Source` of the documents whose `_id` is a number. It reads `by_id`, unless the numbers have not risen."""
-
-    def __init__(self, opened: OpenCollection, by_id: Source, *, reverse: bool) -> None:
-        self._opened = opened
-        self._source = by_id
-        self._reverse = reverse
-        self._is_chosen = opened.collection.has_roots or opened.collection.is_sharded
-
-    @property
-    def is_finished(self) -> bool:
-        """Whether the source has returned all of its documents."""
-        return self._source.is_finished
-
-    def next_page(self, limit: int) -> Steps[Sequence[Stored]]:
-        """Return the next documents. The first call chooses their order."""
-        if not self._is_chosen and (yield from self._has_disorder()):
-            self._source = CompleteSource(self._opened, _ByWrites(self._opened, _NUMBERS, reverse=self._reverse))
-        self._is_chosen = True
-        return (yield from self._source.next_page(limit))
-
-    def _has_disorder(self) -> Steps[bool]:
-        """Whether each version is that of an insert, and the first page or the last insert contradicts the `_id`s.
-
-        Each update writes a description. An insert writes its documents, their index entries, and then the count.
-        """
-        collection = self._opened.collection
-        keys = [collection.roots[0] + DESCRIPTION, collection.roots[0] + COUNT]
-        description, count = map((yield requests.read_rows(keys)).get, keys)
-        if description is not None or count is None:
-            return False
-        source = BucketSource(self._opened, 0, _NUMBERS, reverse=self._reverse)
-        page = yield from source.next_page(limits.FIRST_PAGE_ROWS)
-        versions = [stored.row.version for stored in page]
-        if len(versions) < 2 or max(versions) >= OWN_VERSIONS:  # a transaction describes its updates at its commit
-            return False
-        if versions != sorted(versions, reverse=self._reverse):
-            return True
-        batch = sum([version == versions[0] - place for place, version in enumerate(versions)])
-        return self._reverse and count.version > versions[0] + batch * len(collection.indexes) + 2
-
-
 class _ByWrites:
-    """A `Source` of the documents with these `ids`, in the order of their last writes.
+    """A `Source` of the documents with a string, object or binary `_id`, in the order of their last writes.
 
     Its first page scans all of them, to sort them by their versions.
     """
 
-    def __init__(self, opened: OpenCollection, ids: KeyRange, *, reverse: bool) -> None:
+    def __init__(self, opened: OpenCollection, *, reverse: bool) -> None:
         self._opened = opened
-        self._range = ids
         self._reverse = reverse
         self._documents: IdSource | None = None
         self._hold = Hold()
@@ -148,7 +101,7 @@ class _ByWrites:
     def _ids(self) -> Steps[list[bytes]]:
         found: list[tuple[int, bytes]] = []
         for bucket in self._opened.buckets:
-            source = BucketSource(self._opened, bucket, self._range, reverse=True)  # so a snapshot keeps the rows
+            source = BucketSource(self._opened, bucket, _BY_WRITES, reverse=True)  # so a snapshot keeps the rows
             while not source.is_finished:
                 page = yield from source.next_page(limits.PAGE_ROWS)
                 self._hold.add(sum([len(stored.encoded_id) + OBJECT_BYTES for stored in page]))

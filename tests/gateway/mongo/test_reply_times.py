@@ -114,8 +114,8 @@ def test_no_stream_just_after_an_event_skips_another_commit_with_the_same_time(
 
 
 @pytest.mark.parametrize("is_sharded", [False, True])
-@pytest.mark.parametrize("shown", [[1, 2, 3, 4], [1, 2, 3], [2]])
-def test_a_stream_after_the_last_event_of_a_commit_repeats_none(secured, monkeypatch, shown, is_sharded) -> None:
+@pytest.mark.parametrize("shown", [[1, 2, 3, 4], [1, 4], [2]])
+def test_a_commit_has_one_time_and_no_stream_after_it_repeats_it(secured, monkeypatch, shown, is_sharded) -> None:
     monkeypatch.setattr("zkv.documents.store.layout.limits.CHANGES_AT_ONCE", 1)
     if is_sharded:
         secured.ok("admin", {"shardCollection": "shop.people", "key": {"_id": "hashed"}, "$db": "admin"})
@@ -126,14 +126,11 @@ def test_a_stream_after_the_last_event_of_a_commit_repeats_none(secured, monkeyp
     match = {"$match": {"documentKey._id": {"$in": [*shown, 5]}}}
     *commit, later = events = events_from(secured, time, 0, match)
     assert sorted(one["documentKey"]["_id"] for one in events) == [*shown, 5]
-    last = commit[-1]["clusterTime"]
-    assert events_from(secured, last, 1, match) == [later | {"_id": ANY}]
-    assert events_from(secured, last, 0, match) == [one | {"_id": ANY} for one in (commit[-1], later)]
-    if len(shown) > 1:
-        assert events_from(secured, commit[0]["clusterTime"], 1, match) == Code.ChangeStreamHistoryLost
-        resumed = {"$changeStream": {"resumeAfter": commit[-2]["_id"]}}
-        cursor = secured.ok("admin", {"aggregate": "people", "pipeline": [resumed, match], "cursor": {}})["cursor"]
-        assert cursor["firstBatch"][0]["clusterTime"] == last
+    assert {one["clusterTime"] for one in commit} == {time}
+    assert len(events_from(secured, time, 0, {"$match": {"clusterTime": {"$lte": time}}})) == 4
+    after = [later | {"_id": ANY}]
+    assert events_from(secured, time, 1, match) == (after if len(shown) == 1 else Code.ChangeStreamHistoryLost)
+    assert events_from(secured, time, 2, match) == after
 
 
 def test_the_events_of_a_transaction_share_their_time(shop: Secured) -> None:

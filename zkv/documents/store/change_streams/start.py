@@ -27,7 +27,7 @@ from zkv.documents.store.change_streams.untimed.start_now import start_without_t
 from zkv.documents.store.changes.cluster_time import (
     OF_READ,
     earliest_meant,
-    first_needed,
+    is_commit_time,
     is_reading_time,
     is_stamp,
     marked,
@@ -211,7 +211,7 @@ def _seek(scope: Scope, prefix: bytes, time: int) -> Steps[ResumeToken | None]:
 
     From an inexact time, the stream also needs the earlier commits that may have followed the reply with that time.
     """
-    needed = first_needed(time)
+    needed = time - 1 if is_commit_time(time - 1) else time  # `TimeOrder` can repeat that commit
     first = earliest_meant(time)
     feed = feed_after(prefix, None, since=max(earliest_meant(needed), 1))
     feed.until = max(later_by(time, -LATE_MS), 0) if first < time else 0

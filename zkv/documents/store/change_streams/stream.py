@@ -97,7 +97,7 @@ class ChangeStream:
         self._readable: dict[bytes, Collection | None] = {}  # as they were read after the last changes arrived
         self._proven = ProvenNames()
         pipeline = options.stages(Context(Foreign(state, ""), variables_of(state.environment()), None, {}))
-        self._ready = ReadyEvents(pipeline, start)
+        self._ready = ReadyEvents(pipeline, start.time)
 
     @property
     def is_exhausted(self) -> bool:
@@ -121,7 +121,6 @@ class ChangeStream:
             except HistoryGone as error:
                 raise history_lost(f"the resume point may no longer be kept: {error.what}") from error
             except DocumentError as error:
-                self._ready.release()
                 if not self._ready or error.code != Code.ChangeStreamHistoryLost:
                     raise
                 break  # the earlier events come first; the next batch meets the error again
@@ -147,8 +146,6 @@ class ChangeStream:
         if isinstance(reader, BucketOrder):  # it mixes commits, so their events cannot be counted
             self._ready.start = 0
         token = yield from reader.read(timeout_s)
-        if isinstance(reader, TimeOrder):
-            self._ready.end_commits_before(reader.unfinished_time)
         if token is None:
             tick()
             return
@@ -235,8 +232,7 @@ class ChangeStream:
         time = change.time or event.stamp
         head = {**transaction_fields(event), "operationType": kind}
         if not self._options.scope.ends_with(event.type):
-            is_separate = bool(event.key or event.is_note) and "lsid" not in event.record
-            self._emit(head, time, fields, token, may_be_marked=is_separate and isinstance(self._reader, TimeOrder))
+            self._emit(head, time, fields, token)
             return
         self._refuse_earlier_end(time)
         end = yield from self._token_of_end(event.stamp, token)
@@ -335,9 +331,7 @@ class ChangeStream:
             self._uuids[collection] = row.value if row is not None else None
         return self._uuids[collection]
 
-    def _emit(
-        self, head: Document, time: int, fields: Mapping[str, Any], token: ResumeToken, *, may_be_marked: bool = False
-    ) -> None:
+    def _emit(self, head: Mapping[str, Any], time: int, fields: Mapping[str, Any], token: ResumeToken) -> None:
         """Add the common fields to an event, and pass it to `_ready`."""
         now_ms = self._state.environment().now_ms
         event: Document = {
@@ -347,7 +341,7 @@ class ChangeStream:
             "wallTime": DatetimeMS(wall_ms_at(time) if time else now_ms),
             **fields,
         }
-        self._ready.add(event, token, may_be_marked=may_be_marked)
+        self._ready.add(event, token)
 
 
 def open_stream(state: StoreState, options: StreamOptions) -> Steps[ChangeStream]:

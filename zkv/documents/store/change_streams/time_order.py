@@ -16,7 +16,7 @@ from zkv.documents.store.change_streams.merged_feed import MergedFeed
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
 from zkv.documents.store.change_streams.row_events import Event, RowEvents
 from zkv.documents.store.change_streams.untimed.returned_rows import ReturnedRows
-from zkv.documents.store.changes.cluster_time import first_needed, time_after
+from zkv.documents.store.changes.cluster_time import time_after
 from zkv.documents.store.changes.transaction_steps import in_order_of_steps, places_in
 from zkv.documents.store.layout import limits
 from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
@@ -54,7 +54,7 @@ class TimeOrder:
         self.restart = start.cursor
         self._stream = stream
         self._start = start._replace(is_end=False, is_merged=True)
-        since = first_needed(start.time)  # see `_is_one_operation`
+        since = start.time - 1  # see `_is_one_operation`
         self._feed = MergedFeed(start.prefix, start.cursor, since, with_tenants=start.has_tenants)
         self._returned = ReturnedRows(self._feed, start)
         self._time = start.time  # once the present commit has ended, all events before this time are passed
@@ -69,11 +69,6 @@ class TimeOrder:
     def has_changes(self) -> bool:
         """Whether `read` can go on without waiting for a shard."""
         return bool(self._changes) or self._feed.has_commit
-
-    @property
-    def unfinished_time(self) -> int:
-        """The time of the commit of which further events can follow, or 0."""
-        return self._changes[0].time if self._changes else 0
 
     @property
     def lacks_times(self) -> bool:

@@ -3,7 +3,6 @@
 An event has the time of its commit: see `zkv.core.commit_times`. A gateway's other times have a mark in their last five
 bits. Programs add 1 to the increment of a time, so that does not change the meaning of a mark.
 
-- OF_LAST_EVENT: the last of several events of a commit. A gateway that lacks this mark refuses it as a stamp.
 - OF_READ: the command has seen each earlier commit of the shards that it has read.
 - OF_GATEWAY: the command has read no shard. A shard that lags can still give a commit a slightly earlier time.
 - OF_CLUSTER: likewise, but the time can be as far ahead as a driver's.
@@ -18,7 +17,6 @@ from zkv.documents.store.changes.inexact_times import InexactTimes
 from zkv.documents.store.changes.own_commits import OwnCommits
 from zkv.documents.store.layout import limits
 
-OF_LAST_EVENT: Final = 14
 OF_READ: Final = 17
 OF_GATEWAY: Final = 25
 OF_CLUSTER: Final = 29
@@ -81,13 +79,6 @@ def time_after(time: int) -> int:
     return time + 2 if is_commit_time(time) else time + 1
 
 
-def first_needed(time: int) -> int:
-    """Return the time of the commit within whose events this start can lie, or else the start itself."""
-    if time % SPACING in (OF_LAST_EVENT - 1, OF_LAST_EVENT):
-        return marked(time, 1)
-    return time - 1 if is_commit_time(time - 1) else time
-
-
 def is_built(time: int) -> bool:
     """Whether a program has built this time, with a low or the highest increment."""
     return time % 2**32 < time_at(0) or (time + 1) % _TICK == 0
@@ -95,16 +86,12 @@ def is_built(time: int) -> bool:
 
 def is_stamp(time: int) -> bool:
     """Whether this time is a stamp of a process's clock, so that it cannot be compared with commit times."""
-    return bool(time & INEXACT) and not _is_exact(time) and time % SPACING - OF_CLUSTER not in (0, 1)
-
-
-def _is_exact(time: int) -> bool:
-    return is_built(time) or abs(time % SPACING - OF_LAST_EVENT) <= 1
+    return bool(time & INEXACT) and not is_built(time) and time % SPACING - OF_CLUSTER not in (0, 1)
 
 
 def earliest_meant(time: int) -> int:
     """Return the earliest time of a commit that a stream from this time must have."""
-    if _is_exact(time):
+    if is_built(time):
         return time
     if time & INEXACT:
         return later_by(time, -CLUSTER_MARGIN_MS)

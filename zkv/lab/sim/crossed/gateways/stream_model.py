@@ -8,13 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from bson import Timestamp
 
-from zkv.documents.store.changes.cluster_time import (
-    earliest_meant,
-    first_needed,
-    is_reading_time,
-    stamp_of,
-    timestamp_of,
-)
+from zkv.documents.store.changes.cluster_time import earliest_meant, is_reading_time, stamp_of, timestamp_of
 from zkv.lab.loads.driver import Document
 from zkv.lab.loads.load import WrongReply, expect
 from zkv.testing.checkers.history import ENDLESS_NS
@@ -25,7 +19,7 @@ _ENDS: Final = ("drop", "rename")
 
 
 class Event(NamedTuple):
-    """A change event. `names` has its collection, and for a rename also the target. `time` is its commit's."""
+    """A change event. `names` has its collection, and for a rename also the target."""
 
     time: Timestamp
     kind: str
@@ -41,8 +35,7 @@ def event_of(fields: Document) -> Event:
     """Convert an event of a stream that has the option `updateLookup`."""
     names = tuple([fields[name]["coll"] for name in ("ns", "to") if name in fields])
     identity, value = fields.get("documentKey", {}).get("_id"), (fields.get("fullDocument") or {}).get("value", "")
-    time = timestamp_of(first_needed(stamp_of(fields["clusterTime"])))
-    return Event(time, fields["operationType"], names, identity, value)
+    return Event(fields["clusterTime"], fields["operationType"], names, identity, value)
 
 
 class Commit(NamedTuple):

@@ -19,7 +19,7 @@ from zkv.core.client import admin
 from zkv.documents.errors import Code
 from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue
-from zkv.documents.store.changes.cluster_time import OF_LAST_EVENT, is_reading_time, marked, stamp_of, timestamp_of
+from zkv.documents.store.changes.cluster_time import is_reading_time, stamp_of
 from zkv.documents.store.layout import keys
 from zkv.lab.loads.driver import DATABASE, Document, Driver
 from zkv.lab.loads.load import Scale, Step, WrongReply, expect, persist
@@ -142,10 +142,11 @@ class StreamTimes(Use, MongoLoad):
                 await self._read(reading, waits)
 
     def _from_event(self, time: Timestamp) -> Reading:
-        """Return a stream from this commit, or from one increment after its last event, as programs begin."""
-        times, stamp = [event.time for event in self._whole.events], stamp_of(time)
-        last = stamp if times.count(time) == 1 and time < times[-1] else marked(stamp, OF_LAST_EVENT)
-        return Reading(self.rng.choice(("", "", *NAMES)), timestamp_of(self.rng.choice((stamp, stamp, last + 1))))
+        """Return a stream from this commit, or from after it. One increment suffices if it has only one event."""
+        times = [event.time for event in self._whole.events]
+        after = time.inc + (1 if times.count(time) == 1 and time < times[-1] else 2)
+        name = self.rng.choice(("", "", *NAMES))
+        return Reading(name, Timestamp(time.time, self.rng.choice((time.inc, time.inc, after))))
 
     async def _read(self, reading: Reading, waits: int, is_enough: Callable[[], bool] | None = None) -> None:
         """Open or resume the stream at any gateway, and ask for events `waits` times, or until they are enough."""

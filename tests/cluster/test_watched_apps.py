@@ -50,10 +50,11 @@ def test_each_user_sees_the_tasks_that_it_may_read(capsys: pytest.CaptureFixture
         assert (status, health("olga", "--strict")[0]) == (0, 1)
         assert "warning: app shop has no worker for the due jobs of task ship in queue tasks:default; " in text
         assert "warning: app bank has new dead letters of task charge in queue tasks:default; " in text
+        assert "not all tasks were checked: queue tasks:default of app archive has a row that is no job" in text
         for options in ("", "--app shop"):
             status, text = health("ann", options)
             assert (status, "bank" in text, "ship" in text) == (0, False, bool(options))
-            assert ("no tasks were checked" in text) == (not options)
+            assert ("not all tasks were checked" in text) == (not options)
         status, text = health("ann", "--app bank")
         assert (status != 0, "charge" in text) == (True, False)
         assert "app shpo has no job" in health("olga", "--app shpo")[1]

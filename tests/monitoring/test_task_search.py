@@ -25,8 +25,8 @@ def rows_of(site: TaskSite) -> TaskRows:
 
 
 def named(site: TaskSite, later_ms: int = 0) -> list[str]:
-    found = site.do(task_search.problems_of_queue(rows_of(site), site.wall_ms() + later_ms))
-    return [f"{one.kind.label} {one.task}" for one in found]
+    found, error = site.do(task_search.problems_of_apps([site.name], site.wall_ms() + later_ms))
+    return [f"{one.kind.label} {one.task}" for one in found] + ["incomplete"] * bool(error)
 
 
 def fail(site: TaskSite, task: TaskOptions, count: int) -> list[str]:
@@ -93,7 +93,33 @@ def test_new_dead_letter_is_found_among_old_ones(site: TaskSite, monkeypatch: py
     (new,) = fail(site, EXPORT, 1)
     assert named(site, DAY_MS) == ["dead_letters export"]
     site.do(result_of(rows.batch(Delete(rows.dead_key(new)))))
-    assert named(site, DAY_MS) == []
+    assert named(site, DAY_MS) == ["incomplete"], "an earlier letter of that task can be among the unread ones"
+
+
+def test_search_that_can_lack_a_problem_says_so(site: TaskSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(task_search, "_PAGE_ROWS", 2)
+    site.enqueue(MAIL, 4)
+    site.enqueue(task_options("behind"))
+    assert named(site) == ["jobs_unserved mail", "incomplete"]
+    site.claim(site.dispatcher(MAIL), 1)
+    assert "incomplete" not in named(site), "the jobs wait for a busy worker"
+    site.do(result_of(rows_of(site).batch(Put(rows_of(site).dead_key("0" * 32), b"foreign"))))
+    assert named(site) == ["incomplete"]
+
+
+@pytest.mark.parametrize("delay_s", [0, 0.1])
+def test_held_tenants_hide_no_jobs_of_others(site: TaskSite, monkeypatch: pytest.MonkeyPatch, delay_s: float) -> None:
+    monkeypatch.setattr(task_search, "_SHARE_ROWS_MIN", 2)
+    monkeypatch.setattr(task_search, "_PAGE_ROWS", 2)
+    mail, (*held, active) = task_options("mail", per_tenant=True), tenant_site.neighbours(site, 3)
+    for name in held:  # their IDs sort first
+        tenant_site.create(site, name, tenant_id=name.zfill(16), holds_jobs=True)
+        tenant_site.enqueue(site, name, mail, 3, delay_s=delay_s)
+    site.pass_ms(200)
+    assert named(site) == []
+    tenant_site.enqueue(site, active, mail, delay_s=delay_s)
+    site.pass_ms(200)
+    assert named(site) == ["jobs_unserved mail (per tenant)"]
 
 
 def test_requests_do_not_follow_the_jobs(site: TaskSite, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -104,7 +130,7 @@ def test_requests_do_not_follow_the_jobs(site: TaskSite, monkeypatch: pytest.Mon
         site.enqueue(MAIL, count)
         site.finish(*[site.start(site.jobs(EXPORT).enqueue(b"", key=str(key))) for key in range(count)])
         site.finish(search := site.start(task_search.problems_of_queue(rows_of(site), site.wall_ms())))
-        assert len(search.result) == 2
+        assert {one.task for one in search.result} == {"mail", "export", task_search.UNREAD}
         requests.add(search.requests)
     assert len(requests) == 1
 

@@ -31,11 +31,13 @@ class _TaskSearch:
 
     def __init__(self) -> None:
         self._found: list[TaskProblem] = []
-        self._error = "the first search has not ended yet"
+        self._error = ""
         self._next_s = float("-inf")
 
     async def added_to(self, client: AsyncClient, state: ClusterState, apps: AppSearch | None) -> ClusterState:
         if machine.monotonic_s() >= self._next_s:
+            if machine.monotonic_s() > self._next_s + _TASKS_KEPT_S_MAX:  # nobody has asked for long
+                self._error = "the search has not ended yet"
             self._next_s = float("inf")
             await asyncio.wait([start(self._search(client, state, apps))], timeout=_TASKS_WAIT_S)
         return replace(state, tasks=self._found, tasks_error=self._error)
@@ -44,7 +46,7 @@ class _TaskSearch:
         began_s, kept_s = machine.monotonic_s(), _TASKS_KEPT_S
         try:
             names = await apps.all_names() if apps is not None and can_have_tasks(state) else None
-            self._found, self._error = await run_async(client.ask, find_task_problems(state, names), GATEWAYS_S), ""
+            self._found, self._error = await run_async(client.ask, find_task_problems(state, names), GATEWAYS_S)
             kept_s = min(max(kept_s, (machine.monotonic_s() - began_s) / _TASKS_SHARE), _TASKS_KEPT_S_MAX)
         except ZkvError as error:
             self._error = error.what

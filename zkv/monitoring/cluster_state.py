@@ -51,7 +51,7 @@ class ClusterState:
     goals: Mapping[ShardId, int] = field(default_factory=dict)  # see `lagging_copies`
     unserved_ttl: list[str] = field(default_factory=list)  # names of collections: see `ttl_problems`
     tasks: list[TaskProblem] = field(default_factory=list)  # see `task_search`
-    tasks_error: str = ""  # why no tasks were checked; then `tasks` can be from an earlier search
+    tasks_error: str = ""  # why not all tasks were checked; then `tasks` can be from an earlier search
     has_only_own_gateway: bool = False  # the reader is a gateway, and could not read the reports of the others
 
     @cached_property

@@ -35,7 +35,7 @@ def add_cluster(metrics: Metrics, statuses: Mapping[str, Status | None], state: 
     metrics.add("zkv_role", "gauge", meaning, 1, role=state.map.role.kind.name.lower())
     if (lag := lag_s(state)) is not None:
         metrics.add("zkv_standby_lag_seconds", "gauge", "The age of the last whole point of a standby.", round(lag, 1))
-    meaning = "1 if the last search of all tasks has succeeded. Otherwise problems of tasks can be missing or old."
+    meaning = "1 if the last search has checked all tasks. Otherwise problems of tasks can be missing or old."
     metrics.add("zkv_task_search_complete", "gauge", meaning, not state.tasks_error)
     for kind, app, queue, task in state.tasks:
         meaning = "1 for a task that has due jobs and no worker, or new dead letters. Other tasks are absent."

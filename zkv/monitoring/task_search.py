@@ -1,15 +1,14 @@
 """Finds the tasks that have due jobs and no worker, and those with new dead letters. Nothing here writes.
 
 A task is served if a live worker of its queue has it, however long its jobs wait for a slot or a limit. The search
-reads one page for each state of a queue, which its partitions share, and at most one for each task and tenant with jobs
-in subqueues. So its cost does not follow the waiting jobs.
+reads about one page for each state of a queue, which its partitions share, and at most one for each task and tenant
+with jobs in subqueues. So its cost does not follow the waiting jobs. If the pages can lack a problem, it says so.
 """
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
-from zkv.core.apps.queues.rows import Record, Span
+from zkv.core.apps.queues.rows import Span
 from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.apps.tasks.holds import is_held
 from zkv.core.apps.tasks.inventory import stored_queues
@@ -23,7 +22,7 @@ from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps, result_of
 from zkv.core.formats import apps, tasks, tenants
 from zkv.core.shardmap.partitioner import after_prefix
-from zkv.errors import CodecError, InvalidRequest
+from zkv.errors import CodecError, InvalidRequest, Unavailable
 from zkv.monitoring.apps import all_apps
 from zkv.monitoring.cluster_state import ClusterState
 from zkv.monitoring.problem_kinds import Kind
@@ -32,28 +31,49 @@ from zkv.monitoring.task_problems import TaskProblem
 _PAGE_ROWS: Final = 200
 _SHARE_ROWS_MIN: Final = 8
 _SUBQUEUE_ROWS: Final = 32
+_PAGES_MAX: Final = 16  # of one state, while all their jobs are cancelled or held
+UNREAD: Final = ""  # in place of a task: further tasks of the queue can have this problem
+
+
+class Searched(NamedTuple):
+    """The `problems` of tasks. Unless the `error` is empty, there can be further ones."""
+
+    problems: list[TaskProblem]
+    error: str = ""
 
 
 def can_have_tasks(state: ClusterState) -> bool:
     """Whether the tasks of this cluster are searched."""
-    return state.map.table(apps.TABLE) is not None and state.wall_s is not None and state.serves
+    return state.map.table(apps.TABLE) is not None and state.serves
 
 
-def find_task_problems(state: ClusterState, names: Sequence[str] | None = None) -> Steps[list[TaskProblem]]:
+def find_task_problems(state: ClusterState, names: Sequence[str] | None = None) -> Steps[Searched]:
     """Search the apps with these names, or all, which needs the right to read their whole table. Raises ZkvError."""
     if not can_have_tasks(state):
-        return []
-    assert state.wall_s is not None
-    found: list[TaskProblem] = []
-    for name in (yield from all_apps()) if names is None else names:
+        return Searched([])
+    if state.wall_s is None:
+        raise Unavailable("no process has reported the time")
+    return (yield from problems_of_apps((yield from all_apps()) if names is None else names, int(state.wall_s * 1_000)))
+
+
+def problems_of_apps(names: Sequence[str], wall_ms: int) -> Steps[Searched]:
+    """Search these apps at this time of the cluster. Raises ZkvError."""
+    found, error = list[TaskProblem](), ""
+    for name in names:
         for queue in (yield from stored_queues(name)):
-            with suppress(CodecError, InvalidRequest):  # a foreign row must not hide the problems of other queues
-                found += yield from problems_of_queue(TaskRows(name, queue), int(state.wall_s * 1_000))
-    return found
+            try:
+                problems = yield from problems_of_queue(TaskRows(name, queue), wall_ms)
+            except CodecError, InvalidRequest:  # a foreign row must not hide the problems of other queues
+                error = f"queue {tasks.QUEUE_PREFIX}{queue} of app {name} has a row that is no job"
+                continue
+            found += [one for one in problems if one.task != UNREAD]
+            if any(one.task == UNREAD for one in problems):
+                error = f"only the first jobs in queue {tasks.QUEUE_PREFIX}{queue} of app {name} were read"
+    return Searched(found, error)
 
 
 def problems_of_queue(rows: TaskRows, wall_ms: int) -> Steps[list[TaskProblem]]:
-    """Search one queue at this time of the cluster. Raises CodecError or InvalidRequest for a foreign row."""
+    """Search one queue. A task can be UNREAD. Raises CodecError or InvalidRequest for a foreign row."""
     parts = yield from parts_of(rows)
     searches = [_unserved(parts, wall_ms), *[_with_new_letters(one, wall_ms, _share(one, parts)) for one in parts]]
     unserved, *with_letters = yield from concurrently(searches)
@@ -87,30 +107,29 @@ def _unserved(parts: Sequence[TaskRows], wall_ms: int) -> Steps[set[str]]:
 
 
 def _unserved_in(rows: TaskRows, wall_ms: int, most: int, is_served: Callable[[str], bool]) -> Steps[set[str]]:
-    due = yield from _first_due(rows, wall_ms, most)
-    records = [one for one in map(rows.record, due) if not is_served(one.id[-tasks.TAG_DIGITS :])]
-    names = yield from _labels(rows, records, also_held=False)
+    """A held record is due if its worker has gone. The jobs behind a page of served ones only wait for a worker."""
+    passed = Span(rows.timed.start, rows.timed_key((yield from rows.read_now_ms()) + 1))
+    spans, names = (rows.ready, rows.held, passed, rows.dates_until(wall_ms)), set[str]()
+    pages = yield from concurrently([_first_jobs(rows, span, most) for span in spans])
+    for span, (jobs, is_cut) in zip(spans, pages, strict=True):
+        due = [row for row in jobs if span != passed or not rows.dated(row[0])]  # such a key has only an estimate
+        unserved = _labels(rows, [row for row in due if not is_served(rows.record(row).id[-tasks.TAG_DIGITS :])])
+        names |= unserved | {UNREAD} if is_cut and (unserved or not jobs) else unserved
     return names | (yield from _unserved_in_subqueues(rows, is_served))
 
 
-def _labels(rows: TaskRows, records: list[Record], *, also_held: bool) -> Steps[set[str]]:
-    """The tasks of these jobs. Those of dropped tenants do not count, nor unless `also_held` those that are held."""
-    if rows.partition:
-        present = yield from present_tenants(rows, tenants_of(records))
-        counted = {tenant_id for tenant_id, tenant in present.items() if also_held or not tenant.record.holds_jobs}
-        records = [one for one in records if tasks.tenant_in(one.id) in counted]
-    return {rows.label_of(one.task) for one in records}
+def _labels(rows: TaskRows, jobs: Sequence[ScanRow]) -> set[str]:
+    return {rows.label_of(rows.record(row).task) for row in jobs}
 
 
-def _first_due(rows: TaskRows, wall_ms: int, most: int) -> Steps[list[ScanRow]]:
-    """Read the first due records outside the subqueues. A held one is due if its worker has gone."""
-    passed = Span(rows.timed.start, rows.timed_key((yield from rows.read_now_ms()) + 1))
-    spans = (rows.ready, rows.held, passed)
-    ready, held, timed = yield from concurrently([_first_jobs(rows, span, most) for span in spans])
-    dates = yield from rows.front(rows.dates_until(wall_ms), most)
-    delayed = [row for row in timed if not rows.dated(row[0])]  # the key of a dated job has only an estimate
-    dated = yield from _existing(rows, [rows.timed.start + value for _, _, value in dates.rows])
-    return [*ready, *held, *delayed, *(yield from _uncancelled(rows, dated))]
+def _counted(rows: TaskRows, jobs: list[ScanRow], *, also_held: bool = False) -> Steps[list[ScanRow]]:
+    """Leave out the jobs of dropped tenants, and unless `also_held` those of tenants that hold their jobs."""
+    if not rows.partition:
+        return jobs
+    records = [*map(rows.record, jobs)]
+    present = yield from present_tenants(rows, tenants_of(records))
+    counted = {tenant_id for tenant_id, tenant in present.items() if also_held or not tenant.record.holds_jobs}
+    return [row for row, one in zip(jobs, records, strict=True) if tasks.tenant_in(one.id) in counted]
 
 
 def _unserved_in_subqueues(rows: TaskRows, is_served: Callable[[str], bool]) -> Steps[set[str]]:
@@ -125,7 +144,7 @@ def _unserved_in_subqueues(rows: TaskRows, is_served: Callable[[str], bool]) -> 
     start, end = rows.subqueues
     while start < end and (front := (yield from rows.front(Span(start, end), _SUBQUEUE_ROWS))).rows:
         jobs = yield from _uncancelled(rows, [row for row in front.rows if is_open(row[0])])
-        names |= yield from _labels(rows, [*map(rows.record, jobs)], also_held=False)
+        names |= _labels(rows, (yield from _counted(rows, jobs)))
         named.update(map(tasks.tag_of, names))
         last, start = front.rows[-1][0][:length], front.position or end
         if not is_open(last) or any(key.startswith(last) for key, _, _ in jobs):
@@ -133,14 +152,20 @@ def _unserved_in_subqueues(rows: TaskRows, is_served: Callable[[str], bool]) -> 
     return names
 
 
-def _first_jobs(rows: TaskRows, span: Span, most: int) -> Steps[list[ScanRow]]:
-    """Read the first page that has jobs. The record of a cancelled job can stay until a worker reaches it."""
-    found: list[ScanRow] = []
-    start: bytes | None = span.start
-    while start is not None and not found:
-        front = yield from rows.front(Span(start, span.end), most)
-        found, start, most = (yield from _uncancelled(rows, front.rows)), front.position, _PAGE_ROWS
-    return found
+def _first_jobs(rows: TaskRows, span: Span, most: int) -> Steps[tuple[list[ScanRow], bool]]:
+    """Return the first page with jobs that count, and whether rows follow. Cancelled and held jobs hide no others."""
+    start = span.start
+    for size in most, *[_PAGE_ROWS] * _PAGES_MAX:
+        page, position, _ = yield from rows.front(Span(start, span.end), size)
+        if span.start == rows.dates.start:
+            page = yield from _existing(rows, [rows.timed.start + value for _, _, value in page])
+        jobs = yield from _uncancelled(rows, page)
+        if (found := (yield from _counted(rows, jobs))) or position is None:
+            return found, position is not None
+        start = position
+        if jobs and span == rows.ready:  # it has the jobs of each tenant together
+            start = max(start, rows.ready_of(tasks.tenant_in(rows.record(jobs[-1]).id)).end)
+    return [], True
 
 
 def _uncancelled(rows: TaskRows, page: Sequence[ScanRow]) -> Steps[list[ScanRow]]:
@@ -157,9 +182,12 @@ def _with_new_letters(rows: TaskRows, wall_ms: int, most: int) -> Steps[set[str]
     prefix = rows.key(tasks.LAST_DEAD, "")
     hints = yield from rows.front(Span(prefix, after_prefix(prefix)), _PAGE_ROWS)
     last = yield from _existing(rows, [rows.dead.start + value for _, _, value in hints.rows])
-    first = [rows.record(row) for row in (yield from rows.front(rows.dead, most)).rows]
-    recent = [one for one in first if abs(wall_ms - one.time_ms) < tasks.NEW_LETTER_MS]
-    return (yield from _labels(rows, [*recent, *map(rows.record, last)], also_held=True))
+    last = yield from _counted(rows, last, also_held=True)
+    first = yield from rows.front(rows.dead, most if len(last) == len(hints.rows) else _PAGE_ROWS)
+    recent = [row for row in first.rows if abs(wall_ms - rows.record(row).time_ms) < tasks.NEW_LETTER_MS]
+    names = _labels(rows, [*last, *(yield from _counted(rows, recent, also_held=True))])
+    unnamed = {key for key, _, _ in hints.rows} - {rows.key(tasks.LAST_DEAD, tasks.tag_of(one)) for one in names}
+    return names | {UNREAD} if hints.position is not None or (unnamed and first.position is not None) else names
 
 
 def _existing(rows: TaskRows, keys: Sequence[bytes]) -> Steps[list[ScanRow]]:

@@ -67,7 +67,7 @@ def status(
 def note_unchecked_tasks(state: ClusterState) -> None:
     """Say so if the problems can lack those of tasks."""
     if state.tasks_error:
-        note(f"no tasks were checked: {state.tasks_error}")
+        note(f"not all tasks were checked: {state.tasks_error}")
 
 
 def _show_status(state: ClusterState, found: list[str]) -> None:
@@ -321,8 +321,10 @@ def load_whole_state(client: zkv.Client, app: str | None = None) -> ClusterState
     if app is not None and state.serves:
         if state.map.table(apps.TABLE) is None or not run(client.ask, stored_queues(app)):
             return replace(state, tasks_error=f"app {app} has no job, worker or schedule; check its name")
-        return replace(state, tasks=run(client.ask, find_task_problems(state, [app])))
+        found = run(client.ask, find_task_problems(state, [app]))
+        return replace(state, tasks=found.problems, tasks_error=found.error)
     try:
-        return replace(state, tasks=run(client.ask, find_task_problems(state), GATEWAYS_S))
+        found = run(client.ask, find_task_problems(state), GATEWAYS_S)
+        return replace(state, tasks=found.problems, tasks_error=found.error)
     except ZkvError as error:  # the user lacks the right, or a shard does not answer
         return replace(state, tasks_error=f"{error}; `zkv health --app NAME` checks one app")

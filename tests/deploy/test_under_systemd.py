@@ -39,6 +39,12 @@ LimitNOFILE=65536
 [Install]
 WantedBy=multi-user.target
 """
+# The steps to which "Older data" in upgrade.md refers.
+LEAVE_EARLIER_UNITS = """
+systemctl disable --now zkv@gateway zkv@node zkv@coordinator
+mv /var/lib/private/zkv/coordinator /var/lib/private/zkv/node /srv/zkv
+/opt/zkv/bin/zkv install - --data /srv/zkv
+"""
 
 
 def marked_blocks(page: str) -> list[str]:
@@ -230,7 +236,7 @@ def test_earlier_units_keep_their_data(tmp_path: Path) -> None:
         identity = first.run("cat /var/lib/private/zkv/node/identity.json")
 
         assert "zkv@.service" in install(site, "zkv1", "--data /srv/zkv", status=1)
-        first.run("BUNDLE=-\n" + marked_blocks("upgrade.md")[0], (site.home / "zkv-cluster/zkv1.bundle").read_text())
+        first.run(LEAVE_EARLIER_UNITS, (site.home / "zkv-cluster/zkv1.bundle").read_text())
         assert first.run("cat /srv/zkv/node/identity.json") == identity
         assert count(site, clients.replace("zkv1,zkv2,zkv3", "zkv1")) == "2 2 2 True"
         wait_for_line(first, "-u zkv-first-user", "already has users")

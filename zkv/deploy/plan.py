@@ -185,7 +185,7 @@ def _has_data(directory: Path) -> bool:
 def _refuse_earlier_units(root: Path) -> None:
     patterns = ("etc/systemd/system/*.wants/zkv@*.service", "var/lib/private/zkv/*/identity.json")
     if found := sorted(path for pattern in patterns for path in root.glob(pattern)):
-        advice = "keep them, or see docs/operate/upgrade.md#earlier-systemd-units"
+        advice = "keep them, or see docs/operate/upgrade.md#older-data"
         raise StartError(f"this host has the units zkv@.service or their data: {found[0]}", advice=advice)
 
 

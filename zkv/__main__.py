@@ -31,8 +31,7 @@ def main() -> None:
         signal.signal(signal.SIGTERM, signal.default_int_handler)
     if line.name not in ("worker", "migrate", "sql") and hasattr(sys, "set_lazy_imports"):
         sys.set_lazy_imports("normal")  # the others run no code of users, and a gateway's imports declare its commands
-    if line.name != "worker":  # users' code may rely on the collection at the exit
-        _skip_collections_of_modules()
+    _skip_collections_of_modules()
     try:
         sys.exit(_run_command())
     except KeyboardInterrupt:
@@ -50,7 +49,7 @@ def _skip_collections_of_modules() -> None:
 
     gc.set_threshold(_START_OBJECTS)
     gc.callbacks.append(restore)
-    atexit.register(gc.freeze)
+    atexit.register(gc.freeze)  # `import_whole` undoes this for the code of users
 
 
 def _run_command() -> int:

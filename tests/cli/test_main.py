@@ -244,9 +244,16 @@ def test_short_command_imports_few_modules(line: str, own_max: int, all_max: int
         with zkv.connect(server.coordinator) as client:
             client.put("k", "v")
         loaded = modules_after(f"{show}; from zkv.__main__ import main; sys.argv[1:] = {line.split()}; main()")
-    assert loaded & {"pydantic", "rich", "asyncio"} == set()
+    assert loaded & {"pydantic", "rich", "asyncio"} == set(), "a later typer needs a new `CHECKED_TYPER`"
     assert len([name for name in loaded if name.startswith("zkv.")]) <= own_max
     assert len(loaded - modules_after("import typer, zmq, msgspec")) <= all_max
+
+
+@pytest.mark.slow
+def test_file_that_a_users_module_leaves_open_is_flushed(tmp_path) -> None:
+    (tmp_path / "noted.py").write_text('log = open("log", "w")\nlog.write("kept")\ndef change(): ...\n')
+    subprocess.run([sys.executable, "-m", "zkv", "migrate", "noted"], cwd=tmp_path, capture_output=True, check=False)
+    assert (tmp_path / "log").read_text() == "kept"
 
 
 @pytest.mark.slow

@@ -2,6 +2,7 @@
 
 import os
 import pty
+import re
 import shlex
 import socket
 import subprocess
@@ -10,11 +11,12 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+import typer
 from typer.main import get_command
 
 import zkv
 from tests.client.fake_server import FakeServer
-from zkv.cli import progress_lines
+from zkv.cli import plain_values, progress_lines
 from zkv.cli.file_progress import progress
 from zkv.cli.main import app_for, run
 from zkv.cli.plain_values import pass_plain_values
@@ -37,6 +39,8 @@ def server() -> Iterator[FakeServer]:
         ("-h", "--help"),
         ("help", "--help"),
         ("help get", "get --help"),
+        ("help scan --prefix", "scan --help"),
+        ("--address SERVER help delete -- k", "delete --help"),
         ("get -h", "get --help"),
         ("nodes drain -h", "nodes drain --help"),
         ("table help", "table --help"),
@@ -68,6 +72,7 @@ def test_list_is_the_command_itself() -> None:
         ("GET a", "lower case: `zkv get`"),
         ("hset a b 1", "connect `redis-cli` to a gateway"),
         ("keys *", "use `zkv scan --keys-only --prefix TEXT`"),
+        ("--address db:7400", "Missing command"),
         ("-h localhost get k", "`--address HOST:PORT`"),
         ("put k -h", "put `--` before a key or value"),  # the help would be a success without a write
         ("export --keys-only", "--keys-only; use `scan --keys-only`"),
@@ -106,6 +111,10 @@ def test_help_begins_with_the_first_steps(capsys) -> None:
         ("zkv nodes --address SERVER drain ", "NODES"),
         ("zkv chaos --faults kill-lea", ["kill-leader"]),
         ("zkv get k --address zkv://ann@SERVER -t d", []),  # it asks for no password
+        ("zkv --address SERVER nodes drain ", "NODES"),
+        ("zkv --version ge", ["get"]),
+        ("zkv get user:1 --address=SERVER --table=d", ["default"]),
+        ("zkv get user: --address SERVER --table d", ["default"]),
     ],
 )
 def test_tab(line: str, offered: list[str] | str, server: FakeServer, monkeypatch, capsys) -> None:
@@ -113,8 +122,9 @@ def test_tab(line: str, offered: list[str] | str, server: FakeServer, monkeypatc
         with zkv.connect(server.coordinator) as client:
             offered = sorted(node.node for node in client.shard_map().nodes)
     monkeypatch.setenv("_ZKV_COMPLETE", "complete_bash")
-    monkeypatch.setenv("COMP_WORDS", line.replace("SERVER", server.coordinator))
-    monkeypatch.setenv("COMP_CWORD", str(line.count(" ")))
+    words = re.findall(r"[=:@]+|[^=:@ ]+|(?<= )$", line.replace("SERVER", server.coordinator))  # as bash splits them
+    monkeypatch.setenv("COMP_WORDS", "\n".join(words))
+    monkeypatch.setenv("COMP_CWORD", str(len(words) - 1))
     with pytest.raises(SystemExit):
         run([])
     out, err = capsys.readouterr()
@@ -127,8 +137,17 @@ def parameters_of(command: Any) -> Iterator[tuple[Any, Any]]:
         yield from parameters_of(inner)
 
 
+def test_later_typer_keeps_its_own_methods(monkeypatch) -> None:
+    monkeypatch.setattr(typer, "__version__", "0.370.0")
+    command = get_command(app_for("get"))
+    pass_plain_values(command)
+    assert [one.name for _, one in parameters_of(command) if "process_value" in vars(one)] == []
+
+
 @pytest.mark.slow
-def test_plain_values_give_what_typer_gives() -> None:
+def test_plain_values_give_what_typer_gives(monkeypatch) -> None:
+    monkeypatch.setattr(plain_values, "CHECKED_TYPER", "")
+
     def outcomes(root: Any) -> list[object]:
         found: list[object] = []
         for command, one in parameters_of(root):

@@ -1,5 +1,6 @@
 """What Tab offers as a table or a node, in the user's shell and in `zkv shell`. Declare them as `autocompletion`."""
 
+import re
 from typing import TYPE_CHECKING, Any, Final
 
 import typer
@@ -11,6 +12,18 @@ if TYPE_CHECKING:
     from zkv.core.shardmap.messages import MapSnapshot
 
 _TIMEOUT_S: Final = 1.0
+
+
+def rejoined(lines: str, place: int) -> dict[str, str]:
+    """Return the variables of a Tab in bash with whole words before the cursor, which is in the word at `place`.
+
+    Bash passes a word on each line, and splits `--address=zkv://ann@host:7400` at each of `=`, `:` and `@`.
+    """
+    words = lines.split("\n")
+    before = "\n".join(words[:place])
+    whole = re.sub(r"\n([=:@]+)(?:\n(?!-)|(?=\n))", r"\1", before).removesuffix("\n=")
+    place_of_whole = place - before.count("\n") + whole.count("\n")
+    return {"COMP_WORDS": "\n".join([whole, *words[place:]]), "COMP_CWORD": str(place_of_whole)}
 
 
 def table_names(context: typer.Context) -> list[str]:

@@ -30,8 +30,10 @@ def checked_arguments(
     command, path, words = _subcommand(root, arguments, tell)
     if words in (["-h"], ["--help"]) or (words == ["help"] and hasattr(command, "commands")):
         return [*path, "--help"]  # beside other words, `-h` can be a value, or the host of redis-cli
-    if path or not words:
+    if path:
         words = [*leading, *words]
+    elif leading and not words:
+        return ["--"]  # typer then says that the command is missing
     default = _DEFAULT_SUBCOMMANDS.get(" ".join(path))
     if default and (not words or (words[0].startswith("-") and words[0] != "--help")):
         command, path = command.commands[default], [*path, default]

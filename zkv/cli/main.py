@@ -2,6 +2,7 @@
 
 import os
 import sys
+from collections.abc import Callable
 from importlib import import_module
 from typing import Annotated, Any, Final, NamedTuple
 
@@ -10,12 +11,13 @@ from typer.core import TyperCommand, TyperGroup
 from typer.main import get_command, get_group
 
 from zkv import errors
+from zkv.cli.completion import rejoined
 from zkv.cli.given_options import checked_arguments
 from zkv.cli.options import FAILED, UNAVAILABLE, USAGE, add_keys_option
 from zkv.cli.plain_values import pass_plain_values
 from zkv.cli.render import discard, note
 from zkv.cli.row_help import FORMATS_HELP, ROWS_HELP
-from zkv.cli.spellings import EQUIVALENTS, OPTION_HINTS, hint_for, respelled
+from zkv.cli.spellings import EQUIVALENTS, OPTION_HINTS, Line, hint_for, respelled
 from zkv.cli.terminal import escaping_output
 from zkv.cli.value_help import explain_values
 from zkv.cli.version import print_version
@@ -249,6 +251,16 @@ class _Root(TyperGroup):
             explain_values(command)
             _escape_output(command)
 
+    def usual_words(self, line: Line, tell: Callable[[str], None]) -> list[str]:
+        """Load the command of the line, and return the words that typer parses. `tell` gets each note on an option."""
+        self.load(line.name)
+        return checked_arguments(self, line.words, tell, line.leading)
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        if ctx.resilient_parsing:  # the words of a Tab have not passed `run`
+            args = self.usual_words(respelled(args), lambda _: None)
+        return super().parse_args(ctx, args)
+
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         self.load(args[0])
         if args[0] not in COMMANDS and not args[0].startswith("-") and not ctx.resilient_parsing:
@@ -289,8 +301,8 @@ def _empty_app(kind: type[TyperGroup] = TyperGroup) -> typer.Typer:
     return app
 
 
-def _show_version(is_set: bool) -> None:
-    if is_set:
+def _show_version(context: typer.Context, is_set: bool) -> None:
+    if is_set and not context.resilient_parsing:
         print_version()
         raise typer.Exit
 
@@ -306,10 +318,11 @@ def _global_options(
 def run(arguments: list[str]) -> int:
     """Run one command line and return the exit code. An error is one line on stderr."""
     meant = respelled(arguments)
+    if os.environ.get("_ZKV_COMPLETE") == "complete_bash":
+        os.environ.update(rejoined(os.environ["COMP_WORDS"], int(os.environ["COMP_CWORD"])))
     try:
         root = _root()
-        root.load(meant.name)
-        words = checked_arguments(root, meant.words, note, meant.leading)
+        words = root.usual_words(meant, note)
         status = root.main(args=words or ["--help"], prog_name="zkv", standalone_mode=False)
     except errors.ZkvError as error:
         line = f"{error.what}; {error.advice}" if meant.name in _READING else str(error)

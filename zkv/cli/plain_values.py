@@ -1,6 +1,7 @@
 """Keeps typer from importing pydantic for values that need no conversion. That import is a quarter of `zkv get`.
 
 Typer has no setting for this. It still parses each line, and converts and checks all other values.
+This replaces a private method of its parameters, so a later typer gets all values again, and is only slower.
 """
 
 from functools import partial
@@ -10,12 +11,15 @@ import typer
 
 from zkv.cli.declarations import declaration_of, value_type
 
+CHECKED_TYPER: Final = "0.37."  # raise it if `test_plain_values_give_what_typer_gives` passes with a later one
 _CONSTRAINTS: Final = ("min", "max", "gt", "lt", "min_length", "max_length", "pattern")
 _NOT_PLAIN: Final = object()
 
 
 def pass_plain_values(command: Any) -> None:
     """Let the parameters of this command, and of each of its subcommands, take plain values without pydantic."""
+    if not typer.__version__.startswith(CHECKED_TYPER):
+        return
     for parameter in command.get_params(typer.Context(command)):  # they include --help
         parameter.process_value = partial(_process, command, parameter, parameter.process_value)
     for inner in getattr(command, "commands", {}).values():

@@ -1,6 +1,7 @@
 """What people guess at the command line and in `zkv shell`: the spellings that are accepted, and hints for others."""
 
 from collections.abc import Sequence
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 _LISTS: Final = ("nodes", "tables", "shards", "coordinators", "gateways", "operators", "queues")
@@ -63,7 +64,7 @@ def respelled(arguments: Sequence[str]) -> Line:
         start += 2 if _LEADING[option] and option == arguments[start] else 1
     words = list(arguments[start:])
     if words[:1] == ["help"]:
-        words = [*words[1:], "--help"]
+        words = [*takewhile(lambda word: word[:1] != "-", words[1:]), "--help"]  # an option could take it as its value
     for guess, meant in ACCEPTED.items():
         if tuple(words[: len(guess)]) == guess:
             words = [*meant, *words[len(guess) :]]

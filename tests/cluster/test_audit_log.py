@@ -148,7 +148,7 @@ def test_commands_have_their_outcomes(cluster: Cluster) -> None:
         client.ask(requests.remove_user("root")).result()
     expect(cluster, event="refused", user="ann", command="RemoveUser", name="root", outcome="refused")
     added = logged(cluster, "user", "outcome", command="PutUser", name="ann")
-    assert added == [("admin.keys", "done"), ("admin.keys", "failed")]
+    assert added == [("admin.keys", outcome) for outcome in ("permitted", "done", "permitted", "failed")]
 
 
 def test_commands_at_a_gateway_have_their_outcomes(cluster: Cluster) -> None:

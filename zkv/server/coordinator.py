@@ -142,8 +142,6 @@ class CoordinatorProcess:
     def _turn(self) -> None:
         stopping = self._interruptions.stopping_since_ms is not None
         self._transferred = run_turn(self.core, self, stopping=stopping)
-        if self._audit is not None:
-            self._audit.write_events(self.core.driver.access.clients)
         self.receivers.maintain(self._now_ms)
         self._poll_ms = self._poll_timeout_ms(idle=not self._has_input)
 
@@ -203,6 +201,8 @@ class CoordinatorProcess:
     def send_to_peers(self, messages: Mapping[PeerAddress, list[PeerMessage]], link: int) -> None:
         """Send each of these coordinators its messages. For the Raft link, first update their addresses."""
         if link == RAFT_LINK:  # the first call of a turn
+            if self._audit is not None:  # before a command can commit (rule 124)
+                self._audit.write_events(self.core.driver.access.clients)
             self.peers.learn(self.core.addresses())
         for peer, batch in messages.items():
             self.peers.send(0, peer, batch, self.core.host.now_ms, kind=link)

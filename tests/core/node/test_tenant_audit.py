@@ -53,7 +53,8 @@ class AuditedNodes(AppNodes):
         return [tuple(map(one.get, fields)) for one in events if has_accesses or one["action"] != "access"]
 
     def changes(self) -> list[tuple[object, ...]]:
-        return self.take("action", "outcome", "tenant_id", has_accesses=False)
+        """The changes that have ended."""
+        return [one for one in self.take("action", "outcome", "tenant_id", has_accesses=False) if one[1] != "permitted"]
 
 
 @pytest.fixture
@@ -75,6 +76,11 @@ def test_each_change_of_a_tenant_has_its_outcome(nodes: AuditedNodes) -> None:
         assert nodes.changes() == [expected]
 
 
+def test_a_drop_is_logged_before_it_can_commit(nodes: AuditedNodes) -> None:
+    nodes.ask(nodes.first, nodes.batch(Delete(ROW)))
+    assert nodes.take("action", "outcome", "tenant", has_accesses=False) == [("drop", "permitted", "acme")]
+
+
 def test_a_refused_request_is_logged_as_refused(nodes: AuditedNodes) -> None:
     assert not nodes.permits(nodes.batch(Delete(tenants.row_key("team_a", "acme"))))
     assert not nodes.permits(nodes.read(tenants.data_prefix(tenants.partition_of("bank", "acme"), ID) + b"r.f/"))
@@ -86,7 +92,7 @@ def test_the_leader_logs_the_outcome_of_a_forwarded_drop(nodes: AuditedNodes) ->
     nodes.pass_ms(100)
     assert nodes.permits(nodes.batch(Delete(ROW)), follower := nodes.others(nodes.first)[0])
     logged = nodes.take("user", "outcome", "via", has_accesses=False)
-    assert logged == [("ann", "forwarded", None), ("ann", "done", follower)]
+    assert logged == [("ann", "forwarded", None), ("ann", "permitted", follower), ("ann", "done", follower)]
 
 
 def test_a_prepared_drop_has_failed_if_it_is_aborted(nodes: AuditedNodes) -> None:
@@ -104,7 +110,7 @@ def test_a_change_without_an_outcome_is_logged_as_unknown(nodes: AuditedNodes, m
 
 def test_the_deletion_of_a_range_of_tenants_is_logged(nodes: AuditedNodes) -> None:
     assert nodes.permits(nodes.batch(atomic.DeleteOnward(ROW, prefix_bytes=len(ROW) - 4)))
-    assert nodes.take("action", "outcome", "all_tenants", has_accesses=False) == [("drop", "done", True)]
+    assert nodes.take("action", "outcome", "all_tenants", has_accesses=False)[1:] == [("drop", "done", True)]
 
 
 def test_the_first_access_of_each_user_is_logged_with_the_name(nodes: AuditedNodes) -> None:

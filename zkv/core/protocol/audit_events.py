@@ -14,6 +14,7 @@ _SHOWN: Final = (  # fields of commands that the audit log contains
     "max_bytes",
     "when_full",
     "action",
+    "kind",
     "node",
     "replacement",
     "shard",

@@ -1,4 +1,4 @@
-"""Keeps each administrative command until its reply shows its outcome, and then records it for the audit log."""
+"""Records each administrative command for the audit log when it arrives, and again with the outcome of its reply."""
 
 from collections.abc import Callable, Iterable
 from typing import Final
@@ -28,7 +28,7 @@ class AuditedCommands:
         self._record = record
 
     def received(self, source: bytes, message: Message, user: str, now_ms: int) -> None:
-        """Keep the message if it is an administrative command that does more than read."""
+        """Record the message if it is an administrative command that does more than read."""
         if MESSAGES[type(message)] is not Right.ADMIN or isinstance(message, _ONLY_READ):
             return
         if isinstance(message, m.DropTableById) and not message.table_id:
@@ -38,6 +38,8 @@ class AuditedCommands:
             self._end(key, Outcome.UNKNOWN)
         if len(self.waiting) >= WAITING_MAX:
             self._end(next(iter(self.waiting)), Outcome.UNKNOWN)
+        if key not in self.waiting:
+            self._record_as(event, Outcome.PERMITTED)
         self.waiting[key] = (event, now_ms + WAIT_MS)
 
     def sent(self, replies: Iterable[tuple[bytes, Message]], now_ms: float) -> None:
@@ -53,5 +55,7 @@ class AuditedCommands:
             self._end(key, Outcome.UNKNOWN)
 
     def _end(self, key: tuple[bytes, int], outcome: Outcome, **error: str) -> None:
-        event, _ = self.waiting.pop(key)
+        self._record_as(self.waiting.pop(key)[0], outcome, **error)
+
+    def _record_as(self, event: AccessEvent, outcome: Outcome, **error: str) -> None:
         self._record(event._replace(fields={**event.fields, "outcome": outcome, **error}))

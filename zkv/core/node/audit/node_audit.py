@@ -42,8 +42,8 @@ class _Waiting(NamedTuple):
 class NodeAudit:
     """Gets each request group of a client, and logs first accesses and the changes of tenant rows.
 
-    An access is logged before it is served. The leader logs a change when it has applied it, and `waiting` has it until
-    then. No outcome comes from a reply, because a client chooses the ids by which replies are told apart.
+    Both are logged before they are served. The leader logs a change again when it has applied it, and `waiting` has it
+    until then. No outcome comes from a reply, because a client chooses the ids by which replies are told apart.
     """
 
     def __init__(
@@ -134,7 +134,9 @@ class NodeAudit:
             self._pending.on_applied = self._applied
             key = (group.shard, group.client, sequence, change.key)
             waiting = _Waiting(actor, change, self._host.now_ms + group.budget_ms + WAIT_MS)
-            if self.waiting.setdefault(key, waiting)[:2] != (actor, change):  # it is no retry
+            if (known := self.waiting.setdefault(key, waiting)) is waiting:
+                self._log.write(actor, change.action, change.target, outcome)
+            elif known[:2] != (actor, change):  # it is no retry
                 self._log.write(actor, change.action, change.target, Outcome.UNKNOWN)
 
     def _end(self, key: _Key, outcome: Outcome) -> None:

@@ -39,6 +39,15 @@ def test_events_are_json_lines_that_only_the_owner_reads(tmp_path: Path) -> None
     assert (tmp_path / "audit").stat().st_mode & 0o777 == 0o600
 
 
+def test_a_repeated_change_is_never_left_out(tmp_path: Path) -> None:
+    log = AuditLog(tmp_path / "audit", "n1", clock=lambda: 0.0)
+    for is_granted in True, False, True:
+        log.write("login", "root", "", outcome="done")
+        log.write("command", "root", "", command="ChangeGrant", is_granted=is_granted, outcome="done")
+    log.close()
+    assert [one.get("is_granted") for one in lines(tmp_path / "audit")] == [None, True, False, True]
+
+
 def test_a_repeated_event_is_written_once_a_second_also_after_a_rotation(tmp_path: Path) -> None:
     now_s = [0.0]
     log = AuditLog(tmp_path / "audit", "n1", clock=lambda: now_s[0])

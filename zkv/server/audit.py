@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from zkv import limits
+from zkv.core.protocol.audit_events import Outcome
 from zkv.core.protocol.client_access import ClientAccess
 from zkv.errors import StartError
 from zkv.net.access import AccessControl
@@ -54,14 +55,16 @@ class AuditLog:
     def write(self, event: str, user: str, source: str, **fields: object) -> None:
         """Queue a line for an event of the client at the address `source`, unless the same one came within a second.
 
-        `user` is "" for a client without a login. Long texts are shortened.
+        A change that may have taken effect is never left out. `user` is "" for a client without a login. Long texts are
+        shortened.
         """
         entry: dict[str, object] = {"process": self._process, "event": event, "user": user or None, "source": source}
         if not user and event != "login refused" and self.requires_keys():
             entry |= {"user": ADMIN_FILE, "has_key": True}  # a user can have the same name
         entry |= fields
         text, now_s = json.dumps({name: _cut(value) for name, value in entry.items()}), self._clock()
-        if now_s - self._written_s.get(text, -_REPEATED_S) < _REPEATED_S:
+        is_change = event != "login" and fields.get("outcome") in (Outcome.DONE, Outcome.UNKNOWN)
+        if not is_change and now_s - self._written_s.get(text, -_REPEATED_S) < _REPEATED_S:
             return
         if len(self._written_s) >= _EVENTS_MAX:
             self._written_s.clear()

@@ -10,6 +10,7 @@ import typer
 from zkv.cli import options as o
 from zkv.cli.processes.process_options import (
     SLOW_MS,
+    AuditOption,
     CheckOption,
     ConfigOption,
     LogFormatOption,
@@ -113,10 +114,6 @@ WorkersOption = Annotated[
 ]
 TestCommandsOption = Annotated[
     bool, typer.Option("--test-commands", help="Allow MongoDB clients to make commands fail, for tests of drivers.")
-]
-AuditOption = Annotated[
-    Path | None,
-    typer.Option(metavar="FILE", envvar="ZKV_AUDIT_LOG", help="Append logins, refusals and commands to this file."),
 ]
 AnonymousOption = Annotated[
     bool, typer.Option("--anonymous", help="Serve clients without a login, too, until all programs have passwords.")

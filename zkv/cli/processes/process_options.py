@@ -53,7 +53,7 @@ AuditOption = Annotated[
         "--audit-log",
         envvar=VARIABLES["audit_log"],
         metavar="FILE",
-        help="Append logins, refusals and administrative commands to this file, as JSON.",
+        help="Append logins, refusals, administrative commands and the use of tenants to this file, as JSON.",
     ),
 ]
 PlainOption = Annotated[

@@ -42,6 +42,7 @@ class FakeServer(FakeShards):
             publisher=publisher,
         )
         self.frames = 0  # received
+        self.introduced: set[str] = set()  # the addresses at which a client has introduced itself
         self._orders: queue.SimpleQueue[tuple[Callable[[], None], threading.Event]] = queue.SimpleQueue()
         self._context = sockets.context()
         self._routers = {address: sockets.router(self._context, address) for address in self.names}
@@ -118,6 +119,7 @@ class FakeServer(FakeShards):
         for peer, body in socket_io.receive_all_from_router(router):
             request = decode(body)
             if isinstance(request, Introduction):
+                self.introduced.add(address)
                 continue
             self.frames += 1
             if address in self.silent:

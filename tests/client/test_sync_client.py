@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 import zkv
 from tests.client.fake_server import FakeServer
+from tests.cluster.waits import wait_until
 from tests.core.client.fake_shards import REPLY_LOST
 from zkv.client.future import ResultFuture
 from zkv.client.io.io_thread import IoThread
@@ -39,6 +40,13 @@ def server() -> Iterator[FakeServer]:
 def client(server: FakeServer) -> Iterator[zkv.Client]:
     with zkv.connect(server.coordinator) as client:
         yield client
+
+
+def test_a_node_gets_the_introduction_before_its_welcome_as_it_can_get_requests(server: FakeServer) -> None:
+    nodes = set(server.names) - {server.coordinator}
+    server.silent |= nodes
+    with zkv.connect(server.coordinator):
+        wait_until(lambda: server.introduced == nodes, "the client names its program at each node")
 
 
 @pytest.mark.slow

@@ -269,7 +269,7 @@ class Lanes:
 
     def _introduce(self, line: _Line, address: str) -> None:
         endpoint = self._loop.router.endpoints.by_address.get(address)
-        if endpoint is not None and endpoint.protocol:  # The node has welcomed the client.
+        if endpoint is not None and endpoint.role == "node":
             line.introduction = self._loop.introduction
 
     def close(self) -> None:

@@ -262,8 +262,11 @@ class SocketLoop:
     def _introduce(self, link: Link, welcome: Welcome) -> None:
         if welcome.role == "node" and is_compatible(welcome.protocol):
             self.welcomes += 1
-            self.poller.sent(link.dealer)
-            socket_io.send_nowait(link.dealer, self.introduction)
+            self._send_introduction(link)
+
+    def _send_introduction(self, link: Link) -> None:
+        self.poller.sent(link.dealer)
+        socket_io.send_nowait(link.dealer, self.introduction)
 
     def _read_monitor(self, link: Link) -> None:
         now = now_ms()
@@ -276,6 +279,9 @@ class SocketLoop:
                 self.router.endpoints.port_opened(link.address)
             elif event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
                 link.handshakes.succeeded()
+                endpoint = self.router.endpoints.by_address.get(link.address)
+                if endpoint is not None and endpoint.role == "node":  # requests do not wait for the Welcome
+                    self._send_introduction(link)
                 self.router.connected(link.address, now)
             elif event == zmq.EVENT_CLOSED:  # no connection: the port is closed
                 self._leave_secured_port(link, now)

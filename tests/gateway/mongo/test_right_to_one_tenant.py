@@ -9,6 +9,7 @@ from tests.documents.store.tenant_shop import TenantShop
 from tests.gateway.mongo.secured import SESSION, Secured
 from zkv.core.access.rules import Right
 from zkv.core.access.tenant_rights import tenant_grant
+from zkv.core.node.audit.tenant_log import HOUR_S, TenantLog
 from zkv.documents.errors import Code
 
 pytestmark = pytest.mark.rule(123)
@@ -124,6 +125,25 @@ def test_a_cursor_ends_with_the_right_although_one_on_an_earlier_tenant_remains(
         assert shop.code(more) is None
         secured.grant("other", shop.grant)
         assert shop.code(more) == Code.Unauthorized
+
+
+@pytest.mark.parametrize("user", ["other", "guest"])
+def test_a_long_stream_is_audited_in_each_hour(secured: Secured, shop: Shop, user: str) -> None:
+    logged: list[object] = []
+    now_s = 0
+    secured.access.tenant_log = TenantLog(lambda *_, **fields: logged.append((now_s, fields["tenant"])), lambda: now_s)
+    stream = {"aggregate": "invoices", "pipeline": [{"$changeStream": {}}], "cursor": {}}
+    more = {"getMore": secured.ok(user, stream | ACME)["cursor"]["id"], "collection": "invoices", "maxTimeMS": 1}
+    for now_s in 1, HOUR_S, HOUR_S + 1:  # noqa: B007
+        secured.ok(user, more | ACME)
+    assert logged == [(0, "acme"), (HOUR_S, "acme")]
+
+
+def test_a_read_of_a_later_tenant_is_audited_as_refused(secured: Secured, shop: Shop) -> None:
+    shop.replace()
+    logged: list[object] = []
+    secured.access.tenant_log = TenantLog(lambda *_, **fields: logged.append(fields["outcome"]), lambda: 0)
+    assert (shop.code(READS[0] | ACME), logged[-1]) == (Code.Unauthorized, "refused")
 
 
 def test_a_transaction_reads_the_tenant_and_no_other(shop: Shop) -> None:

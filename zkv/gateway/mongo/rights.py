@@ -29,10 +29,11 @@ _RANKS: Final = {right: rank for rank, right in enumerate(Right)}
 class GrantedTenant(Tenant):
     """A use of a tenant's name that admits only the `ids` for which the user has grants."""
 
-    __slots__ = ("ids",)
+    __slots__ = ("_caller", "ids")
 
-    def __init__(self, app: str, name: str, ids: frozenset[str]) -> None:
+    def __init__(self, app: str, name: str, ids: frozenset[str], caller: Caller) -> None:
         super().__init__(app, name)
+        self._caller = caller
         self.ids = ids
 
     def admits(self, id: str) -> bool:
@@ -42,6 +43,7 @@ class GrantedTenant(Tenant):
     def found_in(self, row: ReadValue) -> Found:
         """See `Tenant`. Raises AccessDeniedError unless the row has one of the `ids`."""
         if row.value is None or tenants.decode_record(row.value).id not in self.ids:
+            self._caller.note_database(self.database, is_permitted=False)
             what = f"the right on the tenant {self.name!r} of app {self.app} has ended with its drop or restore"
             raise AccessDeniedError(what, advice="an administrator can grant it again", effect="none")
         return super().found_in(row)
@@ -57,7 +59,7 @@ def tenant_for(caller: Caller, database: str) -> Tenant | None:
         return None
     ids = caller.tenants.ids_of(*named)
     needs_grant = ids and not caller.may(Right.READ, *_names(Namespace(database, ALL)))
-    return GrantedTenant(*named, ids) if needs_grant else Tenant(*named)
+    return GrantedTenant(*named, ids, caller) if needs_grant else Tenant(*named)
 
 
 def granted_databases(caller: Caller) -> Steps[list[str]]:
@@ -130,16 +132,16 @@ class Rights(Authority):
             self.confirm()
             return
         names = _names(namespace) if namespace is ALL_DOCUMENTS else _checked_names(namespace)
-        if self._caller.access.tenant_log is not None:
-            self._audit(right, namespace)
+        if self._caller.access.tenant_log is not None and _can_be_of_tenant(namespace):
+            _audit(self._caller, namespace, is_permitted=self.may(right, namespace))
         if (tenant := self._granted(right, namespace)) is None:
             self._caller.require(right, *names)
         self.opened[tenant or namespace] = right
 
-    def _audit(self, right: Right, namespace: Namespace) -> None:
-        if namespace is ALL_DOCUMENTS or tenants.SEPARATOR in namespace.database:
-            database = None if namespace is ALL_DOCUMENTS else namespace.database
-            self._caller.note_database(database, is_permitted=self.may(right, namespace))
+    def audit_batch(self, caller: Caller) -> None:
+        """Audit a further batch of the cursor. It can come in a later hour, and from another address."""
+        for namespace in filter(_can_be_of_tenant, map(_namespace_of, self.opened)):
+            _audit(caller, namespace, is_permitted=True)
 
     def require_only(self, right: Right, namespace: Namespace) -> None:
         """Raise AccessDeniedError unless the user has the right. `least` does not apply, and nothing is remembered.
@@ -170,10 +172,22 @@ class Rights(Authority):
         for used, right in self.opened.items():
             if isinstance(used, GrantedTenant) and self._has_grants(used):
                 continue
-            namespace = Namespace(used.database, ALL) if isinstance(used, GrantedTenant) else used
-            if not self._caller.may(right, *_names(namespace)):
-                self._caller.require(right, *_names(namespace))
+            names = _names(_namespace_of(used))
+            if not self._caller.may(right, *names):
+                self._caller.require(right, *names)
         self._confirmed = access.rules
+
+
+def _namespace_of(used: Namespace | GrantedTenant) -> Namespace:
+    return Namespace(used.database, ALL) if isinstance(used, GrantedTenant) else used
+
+
+def _can_be_of_tenant(namespace: Namespace) -> bool:
+    return namespace is ALL_DOCUMENTS or tenants.SEPARATOR in namespace.database
+
+
+def _audit(caller: Caller, namespace: Namespace, *, is_permitted: bool) -> None:
+    caller.note_database(None if namespace is ALL_DOCUMENTS else namespace.database, is_permitted=is_permitted)
 
 
 def _names(namespace: Namespace) -> tuple[str, ...]:

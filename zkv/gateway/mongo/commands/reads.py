@@ -216,6 +216,8 @@ async def get_more(call: Call) -> Reply:
         async with _moment_of(call, opened):
             batch, growth = await call.run(with_growth(_next_batch(cursor, count, wait_ms)))
         opened.growth += growth
+        if call.rights is not None and call.gateway.access.tenant_log is not None:
+            call.rights.audit_batch(call.caller)
         if not cursor.is_exhausted:
             opened.left_s = call.allowance.left_s
             await cursors.put_back(cursor_id)

@@ -26,7 +26,8 @@ class GrantedTenant(NamedTuple):
         """Describe the grant with this pattern, so that a user can revoke it."""
         if self.name is None:
             return f"{pattern} (a dropped tenant)"
-        return f"--tenant {self.app}/{self.name}" + (" (replaced: grant it again)" if self.state == "replaced" else "")
+        advice = " (replaced: grant it again if it is the same customer)" if self.state == "replaced" else ""
+        return f"--tenant {self.app}/{self.name}{advice}"
 
 
 def grant(client: Client, role: str, app: str, name: str) -> None:

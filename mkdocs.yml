@@ -38,6 +38,7 @@ nav:
   - Start:
       - start/getting-started.md
       - start/interfaces.md
+      - start/non-goals.md
   - Build an app:
       - guides/app.md
       - guides/models.md

@@ -1,18 +1,16 @@
 """Runs the README's commands as printed, in a network namespace: `python -m tests.docs.readme_runner DIRECTORY`.
 
 DIRECTORY has zkv in its `.venv`. It is a clone, or else a user's project, which has neither `bin/up` nor the Procfile.
-With `--report` after it, only the program with the report runs, on a new cluster.
+A clone also runs the tour's commands for the Procfile.
 """
 
 import os
 import re
-import shutil
 import signal
 import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
@@ -23,10 +21,9 @@ from tests.docs.runner import Shell, is_shown
 from zkv.lab.chaos import isolation
 
 README = ROOT / "README.md"
+_TOUR = ROOT / "docs/start/tour.md"
 ACTIVATE = ". .venv/bin/activate"
-INSTALL_SQL = 'pip install "zkv[sql]"'
 _WITHIN_S = 120
-_VARYING_NUMBER = re.compile(r"~[\d.]+")
 
 
 def command_of(start: str) -> str:
@@ -49,33 +46,14 @@ def until_ctrl_c(code: str) -> Iterator[Path]:
     assert "Traceback" not in path.read_text()
 
 
-def has_its_share(shell: Shell, explain_node: str) -> bool:
-    printed = shell.run(explain_node, must_succeed=True)
-    [(replicas, share)] = re.findall(r"it has (\d+) replicas.*\nits fair share by weight is ([\d.]+)", printed)
-    return int(replicas) >= 0.8 * float(share)  # the balancer tolerates a small difference in each table
-
-
-def run_program(*, has_sql: bool) -> None:
-    """Run the blocks of Python that are no files as one program. Without the extra `sql`, its report must name that."""
-    blocks = [block for block in blocks_of(README) if block.language == "python" and not block.file_name]
-    words = [".venv/bin/python", "-c", "".join(block.code for block in blocks)]
-    process = subprocess.run(words, stderr=subprocess.PIPE, text=True, check=False)
-    if has_sql:
-        assert process.returncode == 0, process.stderr
-    else:
-        assert INSTALL_SQL in process.stderr, process.stderr
-
-
 def run_blocks(shell: Shell) -> None:
     assert f"`{ACTIVATE}`" in prose_of(README)
     shell.run(ACTIVATE, must_succeed=True)
     for block in blocks_of(README):
         for command, shown in block.steps():
-            if command.startswith("zkv explain node"):
-                wait_until(partial(has_its_share, shell, command), "the new node has its share", within_s=_WITHIN_S)
             printed = shell.run(command, must_succeed=True)
             sys.stdout.write(f"$ {command}\n{printed}")
-            assert is_shown(printed, _VARYING_NUMBER.sub("...", shown)), f"the README shows:\n{shown}"
+            assert is_shown(printed, shown), f"the README shows:\n{shown}"
         if block.file_name:
             Path(block.file_name).write_text(block.code)
     [console] = re.findall(r"<(http://127\.0\.0\.1:\d+/)>", prose_of(README))
@@ -87,8 +65,8 @@ def run_procfile(shell: Shell) -> None:
     def is_healthy() -> bool:
         return subprocess.run([".venv/bin/zkv", "health"], capture_output=True, check=False).returncode == 0
 
-    [kill] = re.findall(r"`(kill -9 .*?)`", prose_of(README))
-    with until_ctrl_c(f"{ACTIVATE}; exec {command_of('honcho')}") as log:
+    [start, kill] = re.findall(r"`(honcho .*?|kill -9 .*?)`", prose_of(_TOUR))
+    with until_ctrl_c(f"{ACTIVATE}; exec {start}") as log:
         wait_until(is_healthy, "the cluster serves", within_s=_WITHIN_S)
         assert "if honcho or foreman runs the cluster" in shell.run("zkv up add", must_succeed=False)
         shell.run(kill, must_succeed=True)
@@ -96,20 +74,15 @@ def run_procfile(shell: Shell) -> None:
         wait_until(lambda: "restarting in" in log.read_text() and is_healthy(), "node1 is back", within_s=_WITHIN_S)
 
 
-def main(directory: Path, *, only_report: bool) -> int:
+def main(directory: Path) -> int:
     if isolation.enter():
         return NO_NETWORK
     os.chdir(directory)
     signal.signal(signal.SIGINT, signal.default_int_handler)  # children would inherit an ignored signal
     shell, is_clone = Shell(directory), Path("Procfile").exists()
     up = f"exec {command_of('bin/up')}" if is_clone else f"{ACTIVATE}; exec {command_of('zkv up')}"
-    if only_report:
-        shutil.rmtree("data")
     with until_ctrl_c(up) as log:
         wait_until(lambda: "Press Ctrl-C" in log.read_text(), "the cluster serves", within_s=_WITHIN_S)
-        run_program(has_sql=is_clone or only_report)
-        if only_report:
-            return 0
         run_blocks(shell)
     if is_clone:
         run_procfile(shell)
@@ -120,4 +93,4 @@ def main(directory: Path, *, only_report: bool) -> int:
 
 
 if __name__ == "__main__":
-    raise SystemExit(main(Path(sys.argv[1]), only_report="--report" in sys.argv))
+    raise SystemExit(main(Path(sys.argv[1])))

@@ -1,4 +1,4 @@
-"""The links of the manual, and the length of its path to a first app."""
+"""The links of the manual, and the lengths of the README and of the path to a first app."""
 
 import functools
 import re
@@ -7,6 +7,7 @@ from pathlib import Path
 from tests.docs.pages import ALL_PAGES, ROOT, name_of, prose_of
 
 _FIRST_APP_WORDS_MAX = 4_000
+_README_WORDS_MAX = 1_400
 
 
 @functools.cache
@@ -42,3 +43,7 @@ def test_one_short_page_leads_to_a_first_app() -> None:
     for text in of_readme, of_index:
         assert re.findall(r"\b(?:start|guides)/[\w-]+\.md", text) == ["start/getting-started.md"]
     assert len(page.read_text().split()) <= _FIRST_APP_WORDS_MAX  # with its code
+
+
+def test_readme_is_short() -> None:
+    assert len((ROOT / "README.md").read_text().split()) <= _README_WORDS_MAX  # with its code

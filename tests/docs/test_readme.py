@@ -1,7 +1,4 @@
-"""The README's commands, except `bin/test`, run as printed after each way to install the last commit.
-
-A clone has the extra `sql`. A project runs them without it, and then the report with it.
-"""
+"""The README's commands, except `bin/test`, run as printed after each way to install the last commit."""
 
 import os
 import shlex
@@ -12,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.docs.course_runner import NO_NETWORK
-from tests.docs.pages import ROOT, prose_of
-from tests.docs.readme_runner import ACTIVATE, INSTALL_SQL, README, command_of
+from tests.docs.pages import ROOT
+from tests.docs.readme_runner import ACTIVATE, command_of
 from zkv.local.process_reaper import ProcessReaper
 
 pytestmark = [pytest.mark.release, pytest.mark.cluster]
@@ -35,8 +32,8 @@ def install(source: str, parent: Path) -> Path:
     return project
 
 
-def run_readme(directory: Path, *options: str) -> None:
-    words, reaper = [sys.executable, "-um", "tests.docs.readme_runner", directory, *options], ProcessReaper(None)
+def run_readme(directory: Path) -> None:
+    words, reaper = [sys.executable, "-um", "tests.docs.readme_runner", directory], ProcessReaper(None)
     try:  # pytest shows the output
         status = subprocess.call(words, cwd=ROOT, process_group=reaper.group)
     finally:
@@ -59,7 +56,3 @@ def test_commands_run_as_printed(source: str, tmp_path: Path, monkeypatch: pytes
     assert (directory / ".venv/bin/honcho").exists() == (source == "clone")
     monkeypatch.setenv("ZKV_COMPILE", "off")  # the compiler of `bin/up` takes minutes, and needs the network
     run_readme(directory)
-    if source != "clone":
-        assert f"`{INSTALL_SQL}`" in prose_of(README)
-        subprocess.run(["bash", "-ec", f"{ACTIVATE}; {INSTALL_SQL}"], cwd=directory, check=True)
-        run_readme(directory, "--report")

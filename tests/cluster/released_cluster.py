@@ -1,4 +1,8 @@
-"""A cluster whose processes run an earlier release, and a load that runs during its upgrade."""
+"""A cluster whose processes run an earlier release, and a load that runs during its upgrade.
+
+The code of that release comes from the git history. The first test that needs it unpacks and compiles it in
+`build/releases/`, and each test gets a copy of its own.
+"""
 
 import fcntl
 import io

@@ -1,4 +1,7 @@
-"""Cost follows the work: no count grows with what a cluster stores or has served, unless a reason is stated here."""
+"""Cost follows the work: no count grows with what a cluster stores or has served, unless a reason is stated here.
+
+The test counts reads, messages and memory in the simulator, and again with ten times the data, shards and clients.
+"""
 
 from functools import cache
 from typing import NamedTuple

@@ -11,6 +11,8 @@
 
 A run of three workers on two fast cores takes about a quarter of their sum, and one on slow cores half of it. A
 recording is scaled to the earlier record, so the seconds keep this meaning on any machine.
+
+The scale is the median ratio to that record, which needs 30 recorded entries. A smaller recording is stored as it is.
 """
 
 import json

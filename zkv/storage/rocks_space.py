@@ -1,6 +1,9 @@
 """The disk space of RocksDB: what its next compaction needs, and compactions that free the space of deleted rows.
 
 RocksDB compacts only when writes fill its levels. A full disk gets no writes, so deletions must ask for compactions.
+
+Before a node compacts the range of a dropped replica, it lets RocksDB cut the flushed files, which span all keys. So
+the files of other replicas need not be rewritten. A disk that is short of space skips that step.
 """
 
 from collections import deque

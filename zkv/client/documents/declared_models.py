@@ -1,6 +1,8 @@
 """The models that a client has declared for each collection.
 
 They serve only migrations, and the refusal of models that do not fit together. No result of a call depends on them.
+
+A declaration counts even if its handle is gone. A class that is defined again replaces the earlier one.
 """
 
 import re

@@ -1,4 +1,8 @@
-"""Changes the records of one collection to those of its declared models: see `zkv.client.models.records`."""
+"""Changes the records of one collection to those of its declared models: see `zkv.client.models.records`.
+
+A migration refuses the old names before it moves the first value. It admits the new model only after a search has found
+no old name.
+"""
 
 from collections.abc import Sequence
 from functools import partial

@@ -1,6 +1,8 @@
 """Translates the stages of a pipeline to stored names and values, and follows the shape of the documents through them.
 
 The store shows each document in the model's form to the first stage, and uses indexes as for any pipeline.
+
+The shape refuses unknown names, and converts the results.
 """
 
 from collections.abc import Callable, Mapping, Sequence

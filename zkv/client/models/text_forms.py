@@ -3,6 +3,8 @@
 Each class has regular expressions. Every valid text that a read changes matches one of them, and hardly any other does.
 They become the filter of a guard index, which all writers test. So they read the same in PCRE and in Python, and are
 never refused as too costly. One that `documents.regex` takes for slow requires a rare character, which it seeks first.
+
+A query reads the documents of that guard index, and adds the stored texts of its matches to its filter.
 """
 
 from collections.abc import Iterator

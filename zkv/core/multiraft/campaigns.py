@@ -1,4 +1,8 @@
-"""Starts the campaigns that wait at a node's `ElectionGate`, as earlier ones end."""
+"""Starts the campaigns that wait at a node's `ElectionGate`, as earlier ones end.
+
+Transfers and splits do not wait there. `elections` in a node's status counts the terms that it has begun after a
+timeout.
+"""
 
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.raft.election import NO_REPLICA

@@ -10,6 +10,8 @@ step-downs. A leader that has restarted or stepped down is not listed, so its fo
 
 A node whose timers are repeatedly late, or whose turns lack the time for its entries, is overloaded. It waits longer
 for its peers, and asks them to do the same. So does a node whose data fills a far link.
+
+A read that finds no lease waits for one round. Shards with a read cache, a learner or a transfer are never quiet.
 """
 
 from bisect import bisect_right

@@ -2,6 +2,9 @@
 
 The results stay the same. A stage can get fewer documents than before, so it may no longer raise an error. No stage
 that can fail gets further documents.
+
+A condition runs before projections, joins, `$unwind` and `$unionWith`, if these keep or only rename its fields. A
+comparison of a group's `_id` runs before `$group`. `$sort`, `$skip` and `$limit` run before projections and joins.
 """
 
 from collections.abc import Callable, Collection, Mapping

@@ -2,6 +2,8 @@
 
 `Counter` finds the equal ones without a Python call for each. A part of the documents that has unusual values goes on
 unchanged, so the stages alone decide what such values mean.
+
+The stages still make the groups, in the query's collation. The shortcut also works after `$unwind`.
 """
 
 from collections import Counter

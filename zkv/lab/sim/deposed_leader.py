@@ -3,6 +3,8 @@
 Random faults rarely do that. An isolated leader steps down about when its successor is elected, and clients follow
 the shard map. But after a pause, a leader keeps its role for two heartbeats. Only the read-index round then keeps it
 from returning the old value.
+
+An election needs a healthy majority, so this fault replaces the other faults of servers that the seed has drawn.
 """
 
 from collections.abc import Callable

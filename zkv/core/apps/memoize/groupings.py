@@ -8,6 +8,9 @@ A hit does not read the row. A caller reads it after it has written its claim, a
 another grouping. So only results and claims from before the row's last change can lack a group. A *sweep* deletes
 those, and then notes that state of the row in a second one. Each invalidation of a group sweeps unless it finds that
 note. The token of a generation begins with the *mark* of its parameter, so a stamp shows which groups it has.
+
+The miss that changes the grouping sweeps at once. A migration adds to the row, and then sweeps too. A tenant has a note
+of its own, which only its invalidations write.
 """
 
 import re

@@ -4,6 +4,9 @@ Such a *derived* result lists its *sources*: the row of each result that it has 
 of that one, and the row of each tenant. It counts only while each source has the token that it had when it was used.
 No row gets a token twice. So the deletion that invalidates a result also invalidates all that were derived from it, at
 the same moment, and without knowing them. A source that expires or is evicted causes a miss.
+
+If no row can show that a result is outdated, as after a read of an open transaction or an earlier snapshot, it is not
+stored.
 """
 
 import re

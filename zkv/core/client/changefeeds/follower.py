@@ -7,6 +7,10 @@
 
 A refresh first makes a *pass*: it asks each shard for its changes up to the present. So it has each commit that was
 acknowledged before. The latest of their times is the cut. Only a shard that is not resolved that far is asked again.
+
+A refresh without changes or of one shard needs no tick. After a refresh of several shards, their leaders log a tick
+every 250 ms for 30 s. If one collection in one shard has no change and no prepared write, the leader replies from its
+index by key group (rule 36), and reads no history.
 """
 
 from bisect import bisect_left, bisect_right

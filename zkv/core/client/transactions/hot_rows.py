@@ -5,7 +5,8 @@ read is known by its place, such as "the first document that this function reads
 enough to learn about all accounts, and the rows that the function reads elsewhere stay free.
 
 That guess can be wrong: most calls may only read the row, or the function may wait for its own write outside the
-transaction. So a kind of transaction stops using its hot reads for a while if they hold rows in vain.
+transaction. So a kind of transaction stops using its hot reads for a while if they hold rows in vain. An attempt is in
+vain if it has a conflict, or does not write the rows that it has reserved for a write.
 """
 
 from collections.abc import Callable, Container, Hashable, Iterable, Mapping

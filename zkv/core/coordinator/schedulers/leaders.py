@@ -3,6 +3,8 @@
 Leaders of range tables and of busy shards of hash tables are balanced by requests, see `range_balance`. The others are
 balanced by count, and so are all if balancing is off. A node that leads nothing gets a shard of a hash table first.
 No node gets a shard that it should not lead, see `leader_preferences`.
+
+A node that leads too many idle shards first gives away one of the table in which it is furthest ahead of the receiver.
 """
 
 from collections import Counter, deque

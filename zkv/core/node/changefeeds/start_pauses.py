@@ -2,6 +2,10 @@
 
 A pause only helps a start to end; no result depends on it. All feeds share one allowance for each shard and period.
 The periods follow the cluster's time of day, so that all shards of a feed have a new allowance at the same moment.
+
+The leader refuses the parts of such transactions, and their clients repeat them. A pause lasts for one round and a
+margin that doubles. Once the allowance is used, further starts wait for the next period. If a new leader knows nothing
+of a pause, the start only needs more rounds.
 """
 
 from dataclasses import dataclass

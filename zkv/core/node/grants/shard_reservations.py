@@ -15,6 +15,9 @@ A write outside a transaction waits at the leader while its key is reserved. Lat
 overtake it, unless they have one of its keys or meet a reservation themselves. The commit of another transaction is
 first rejected with OVERLOADED and the key. Its client then either repeats the transaction with a reservation of its
 own, or sends the commit again, which then waits.
+
+Only a transaction on documents of one shard lets a younger holder finish, for up to a quarter of a reservation's time.
+It does not if it holds keys itself and the younger one waits too.
 """
 
 from collections.abc import Callable

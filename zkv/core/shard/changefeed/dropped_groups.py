@@ -1,4 +1,8 @@
-"""Which key groups have lost changes, so that a feed of the others keeps its position (rule 36)."""
+"""Which key groups have lost changes, so that a feed of the others keeps its position (rule 36).
+
+A leader whose shard has such a feed logs the drops of the main sequence, each with the last version of every key group
+in it. The replicas keep these in the record `kd`. They drop changes by themselves only at 1.5 times the history's size.
+"""
 
 from collections.abc import Iterable, Mapping
 from operator import itemgetter

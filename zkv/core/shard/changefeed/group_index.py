@@ -1,6 +1,10 @@
 """An index of a shard's kept changes by key group, so that a feed of one collection reads only its own (rule 36).
 
 It is in the memory of a leader whose shard has such a feed. No entry depends on it.
+
+For each key group, it has the runs of versions that changed it. It gets each new change, and grows backwards over the
+kept ones in steps. Until it reaches a feed's position, that feed reads all changes. A write wakes only the waiting
+requests of its key groups.
 """
 
 from array import array

@@ -8,6 +8,10 @@ A shard of the table `documents` has a second sequence of changes for app rows, 
 its own limit of bytes and its own range of engine keys. So these rows do not displace the changes of documents, and a
 change stream does not read them. All other readers get both sequences, merged by version. The collections and the
 catalogues of tenants belong to the main sequence.
+
+The engine keys of the second sequence have the top bit of the version set. A log entry begins that sequence, and
+earlier changes stay in the main one. The record `kt` has the version from which the changes of tenants go into the main
+sequence. The setting `history_bytes` also reaches the replicas by a log entry, so all drop the same changes.
 """
 
 from bisect import bisect_left, bisect_right

@@ -2,6 +2,9 @@
 
 A name row is read together with the tenant row, and a new one requires that row's version. A cached collection needs
 no tenant row: its id shows the tenant's ID, and the drop of the tenant deletes its index row.
+
+The second request reads the index row, and repeats the name row. If two shards answer it, a third request reads the
+name row again.
 """
 
 from collections.abc import Callable, Mapping

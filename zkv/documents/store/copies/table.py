@@ -1,4 +1,7 @@
-"""The documents of a copy and their columns, as they were at one moment."""
+"""The documents of a copy and their columns, as they were at one moment.
+
+A table consists of a few lists, arrays and dicts of bytes. So the garbage collector tracks no object for a document.
+"""
 
 from collections.abc import Hashable, Mapping, Sequence
 from itertools import repeat

@@ -1,4 +1,8 @@
-"""The column for searches: for each word, the documents that have it, and its score in each."""
+"""The column for searches: for each word, the documents that have it, and its score in each.
+
+It follows the rule of the text index. It also has each document's words in their order, so a search decodes only its
+results.
+"""
 
 from array import array
 from bisect import bisect_left, insort

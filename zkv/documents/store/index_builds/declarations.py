@@ -9,6 +9,9 @@ that such a model reads. A call compares the documents of a small collection, an
 Only a migration records a further validator, because a model that lacks it may still be writing.
 
 Each record is a row in the first bucket, which backups, renames and drops treat like the collection's other rows.
+
+The records of retired indexes are read after the index row, whose version a build requires. Inserts wait for the
+records of readings. A read or write builds an index only in a small collection, and for a limited time.
 """
 
 from collections.abc import Callable, Mapping, Sequence

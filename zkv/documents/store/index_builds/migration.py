@@ -5,6 +5,8 @@ commit gives them their names and drops the old ones. So a unique rule ends only
 
 Each step follows from the present indexes, and requires the version of the index row. So a migration can be killed and
 repeated, or run twice at once.
+
+A changed name or expiry needs only the last commit.
 """
 
 from collections.abc import Sequence

@@ -2,6 +2,9 @@
 
 Until then it is an ordinary index, which has half as many entries. A record says that the field is optional, so a
 writer needs no model to know that. The replacement leaves out null.
+
+The option `nulls_distinct=False` is not stored. Its declaration writes no such record, its writes replace no index, and
+a migration deletes the record. The declaration blocks writes while the index in its place leaves out null.
 """
 
 from typing import Final

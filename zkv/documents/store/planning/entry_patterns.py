@@ -1,4 +1,7 @@
-"""Finds the regular expressions of a filter that the entries of an index can answer, without their documents."""
+"""Finds the regular expressions of a filter that the entries of an index can answer, without their documents.
+
+The test of an entry's text is exact, because the ranges exclude other types, and a shortened entry passes.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any

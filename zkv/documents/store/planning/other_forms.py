@@ -4,6 +4,10 @@ A query begins with its ordinary plan, and with guards. A guard is a range of th
 documents have entries, such as the strings in an index of dates. If a guard has an entry, the query is planned again
 with a widened filter, which also selects that range. Where the plan's index has no such range, the guard reads a
 guard index: see `indexes.guard_indexes`.
+
+The entries of a missing field are merged at the place of its default. A rewrite can move an entry behind a cursor once
+for each converted field. So the cursor reads its entries once more for each such field, and skips the documents that it
+has met.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,4 +1,7 @@
-"""Lets a query continue with another plan after a migration has replaced or dropped its index."""
+"""Lets a query continue with another plan after a migration has replaced or dropped its index.
+
+The query skips the ids that it has already returned.
+"""
 
 from collections.abc import Callable
 

@@ -1,6 +1,8 @@
 """Drops the documents that cannot be among the first of a sort, by the bytes of the first sorted field.
 
 That saves decoding them and computing their sort keys, which a query with a limit needs for only a few.
+
+A document is dropped only if enough others have a better value of the same type.
 """
 
 from collections.abc import Callable, Iterable, Sequence

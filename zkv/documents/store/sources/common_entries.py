@@ -1,4 +1,8 @@
-"""Intersects the entries of several scans, each of which has all matches of a search."""
+"""Intersects the entries of several scans, each of which has all matches of a search.
+
+If these scans decide the filter, a count reads no document. With a limit, an index in the order of the sort competes
+with this plan, and a sort in memory tests only the texts that can be among its results.
+"""
 
 from collections.abc import Sequence
 from itertools import chain

@@ -1,4 +1,7 @@
-"""Counts the documents with each value of an index by their entries, and reads only one of them."""
+"""Counts the documents with each value of an index by their entries, and reads only one of them.
+
+That is exact, because empty partial indexes or the shard key exclude arrays, and all pages show one moment.
+"""
 
 from bisect import bisect_left
 from collections.abc import Sequence

@@ -1,4 +1,17 @@
-"""Returns the documents of a search from a ranked text index, the best first, and reads few that are not needed."""
+"""Returns the documents of a search from a ranked text index, the best first, and reads few that are not needed.
+
+`clause_entries` reads the entries, and `zkv.documents.text.ranking` names the candidates. If the filter rejects many,
+this source also reads the indexes of the other conditions. The query tests and scores each document itself, and
+`reading.best_matches` ends it.
+
+These searches read more:
+
+- A prefix reads the first entries of each of its completions, and so all entries of the rare ones.
+- Two common words read entries until the best documents with both are certain. If few have both, they read all entries,
+  but no other documents.
+- A phrase, a negation or a condition without an index is tested on documents, in the order of their scores.
+- A further sort field after the score reads all documents that tie with the last result.
+"""
 
 from collections import deque
 from collections.abc import Sequence

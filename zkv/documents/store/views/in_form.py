@@ -2,6 +2,9 @@
 
 As in a collection, the leading stages only select and order the documents. So `find` returns them as the view has
 computed them, and the caller converts each once.
+
+A wider filter, which also selects all documents in an older form, can still move before the view's stages and use an
+index.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence

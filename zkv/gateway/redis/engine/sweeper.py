@@ -9,6 +9,10 @@ owner row has not changed since that check, no row will ever name them. A restor
 owner rows only after their metadata row is acknowledged.
 
 Each deletion has conditions, so it is safe if several gateways sweep at the same time.
+
+Each gateway sweeps the keys whose garbage it knows. One gateway finds the rest by *passes* over a database's garbage
+index, and another takes over if it fails. Passes are rarer in a database with few writes, where garbage can stay about
+3 hours for each GB that a pass reads.
 """
 
 import asyncio

@@ -1,4 +1,8 @@
-"""The use "copies": reads that copies of collections answer must be linearizable (rule 117). It runs `CopiedReads`."""
+"""The use "copies": reads that copies of collections answer must be linearizable (rule 117). It runs `CopiedReads`.
+
+The load reads plain, sharded and cut collections and a tenant's, amid transactions, drops, renames, restores and
+migrations.
+"""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

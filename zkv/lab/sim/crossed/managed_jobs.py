@@ -2,6 +2,8 @@
 
 The transactions that queue, cancel or run a job also count that in a *ledger*. It is in the table of the queue, so a
 restore takes both back to one moment. In the end, each queued job must have run or have been cancelled, exactly once.
+
+The load adds wrong clocks and restores of the queue. No job may start early or in a pause.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence

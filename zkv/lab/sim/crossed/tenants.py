@@ -1,4 +1,11 @@
-"""The crossed load of an app with tenants. It runs `Tenants` with the shipped asyncio client, without gateways."""
+"""The crossed load of an app with tenants. It runs `Tenants` with the shipped asyncio client, without gateways.
+
+The load runs orders, jobs, schedules and cached results in four tenants, also across them and with shared data. Shards
+split between and inside the tenants. The app has 2 or 4 partitions, and no whole table is restored.
+
+One order must explain all calls, each job must run in its tenant, and the upkeep must leave no row of a dropped tenant.
+Reports on copies in dicts must fit that order too, and find the same sum while tenants transfer money.
+"""
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence

@@ -2,6 +2,9 @@
 
 One stream follows the database from its beginning. At the end, its events must explain the collections, and
 `stream_model.py` compares all commits, copies and other streams with them. The run's outcomes count these checks.
+
+No change may contradict a resolved time or a seek of its shard. In the event `corrected clocks`, all clocks jump hours
+ahead and come back. At the end, a stream must begin exactly at a new copy.
 """
 
 import asyncio

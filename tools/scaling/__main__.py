@@ -3,8 +3,24 @@
     python -m tools.scaling --plot scaling.svg
     python -m tools.scaling --nodes 3 12 24 --loads orders tenant_orders
 
-Each node gets only a part of a core, so that all can be saturated, and the rates are multiplied by that slow-down.
-zkv places the shards itself, with shorter timers and a lower `--hot`. Then the clusters and loads take turns.
+Each real node gets only a part of a core beyond its use at rest, so that all can be saturated. That is 1/42, but 1/28
+for TPC-C, and by the same rule less among more than 12 nodes. The rates are multiplied by that slow-down. The manual's
+run with 24 nodes had `--slower 64 --seconds 6`.
+
+zkv places the shards itself, those of tenants under their load at full speed. For that, its timers are four to eight
+times shorter, and `--hot` is 20. Then the shards stay, the nodes put off their reports and row counts, and the clusters
+and loads take turns. A rate or ratio is the median of the rounds. For a load that has run three times, the manual has
+the median rate and the range of the ratios, and its plot has the lowest gains.
+
+For each three nodes, one client has 48 callers, or 9 for TPC-C, and one worker has 48 slots. One operation is:
+
+- `get`, `put`: it reads or writes a value of 100 bytes at a random key of a hash table.
+- `orders`: a transaction inserts a document, adds a job and invalidates a cached result.
+- `jobs`: a worker finishes an empty job of a backlog.
+- `tpcc`: a transaction uses one or two of 36 small warehouses. With tenants, each warehouse is one, and has a copy of
+  the items. TPC-C's invariants are checked afterwards. This is no TPC result.
+
+A figure is refused if the machine or a client was nearly fully used, or if no node was.
 The exit status is 1 if an operation has failed, an invariant is broken, or a figure is refused.
 """
 

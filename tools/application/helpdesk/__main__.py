@@ -11,6 +11,8 @@ Their answers must agree. `no-copies` is zkv, of the last source, with ZKV_COPIE
 only as `warm-up`. Then the four processes repeat the reads alone, with asyncio and many requests at once. PostgreSQL
 has a pool with a connection for each. `per_s` is the median of the rounds, which follow as many rounds of warm-up.
 
+`python -m tools.application.helpdesk.unsuited` compares two sources on the loads that a copy does not help.
+
 It needs pydantic. PostgreSQL also needs psycopg[pool] and its programs.
 """
 

@@ -5,7 +5,7 @@
 
 The loads are pgbench's TPC-B on eight branches (`tpcb`) or on one (`tpcb_hot`), the five transactions of TPC-C and
 their `mix`. They have fewer rows than the specifications demand and no think times, so the rates are no TPC results.
-Each client is a blocking process.
+TPC-C has two warehouses and a tenth of the rows. Each client is a blocking process.
 
 Each store has three copies on loopback ports. `gateway` is zkv through pymongo. `postgres` has its default isolation,
 and `serializable` is the same server with the isolation of zkv. The stores take turns in each round.

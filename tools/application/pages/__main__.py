@@ -11,7 +11,8 @@ the `check` of a migration.
 Each store has three copies on loopback ports. The stores take turns in each round, and their answers must agree.
 Each caller keeps all invoices in memory, about 320,000 objects, and its garbage collector runs with Python's defaults.
 `ms` is the median time of a page, and `client_ms` its CPU time in the caller. Only some calls meet a full collection,
-so `mean_ms` is the mean time, and `mean_gc_ms` the collector's share of it.
+so `mean_ms` is the mean time, and `mean_gc_ms` the collector's share of it. The manual has that mean for `export`,
+whose models alone are 70,000 objects. zkv's sums go through `raw`.
 
 It needs pydantic. PostgreSQL also needs psycopg and its programs; MongoDB needs mongod.
 """

@@ -6,6 +6,7 @@
 The large tenant has 50,000 invoices, the medium one 5,000, and each of 1,000 small ones 145. The name of a report ends
 with the tenants that it covers. Each store has three copies on loopback ports. The stores take turns in each round, and
 their answers must agree. Each report is timed at rest, and right after a write that it must show.
+Both stores run the same SQL. zkv was not tuned for the last five reports of the manual's table.
 
 A row that ends with `first` has the time of a report in a new client, which loads the copy. It stands beside the
 time of the same sums by `aggregate`, in a loop over the tenants.

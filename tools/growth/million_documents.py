@@ -1,5 +1,7 @@
 """A million documents of 1 KB with three indexes: `python -m tools.growth.million_documents`. It needs mongod.
 
+One of the indexes is unique.
+
 It measures the CPU time of each step: that of a gateway and one node, or of mongod as a replica set of one. Small
 operations also run on a server with 10,000 documents, where each query has as many matches. They and the other queries
 have five rounds, and each further step has one. The criteria apply to the last source.

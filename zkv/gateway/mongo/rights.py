@@ -172,9 +172,9 @@ class Rights(Authority):
         for used, right in self.opened.items():
             if isinstance(used, GrantedTenant) and self._has_grants(used):
                 continue
-            names = _names(_namespace_of(used))
-            if not self._caller.may(right, *names):
-                self._caller.require(right, *names)
+            namespace = _namespace_of(used)
+            if not self._caller.may(right, *_names(namespace)):
+                self._caller.require(right, *_names(namespace))
         self._confirmed = access.rules
 
 

@@ -153,6 +153,21 @@ def test_a_migration_rebuilds_the_index() -> None:
     assert migrate() == ([], ["own words"])
 
 
+@pytest.mark.parametrize(("field", "expected"), [("t", [["1"]]), ("title", [])], ids=["kept", "replaced"])
+def test_a_check_names_the_documents_that_the_rebuild_will_refuse(
+    monkeypatch: pytest.MonkeyPatch, field: str, expected: list[list[str]]
+) -> None:
+    shop, report = Shop(), MigrationReport(is_check=True)
+    monkeypatch.setattr(limits, "INDEX_ENTRIES_MAX", 10)
+    with plain_text_indexes():
+        old = database(shop).collection("users", Note, indexes=[zkv.Index([("t", "text")])])
+        old.insert_many([Note(1, "".join(map(chr, range(0x4E00, 0x4E20)))), Note(2, "tea")])
+        notes = database(shop).collection("users", Note, indexes=[zkv.Index([(field, "text")])])
+        declared = DeclaredCollection([notes._declared], [], [notes._declared.indexes])
+        shop.run(CollectionRun(shop.client, USERS, declared, report).documents(lambda *_: None))
+    assert [one.examples for one in report.warnings if "t_text will fail" in one.what] == expected
+
+
 def test_older_forms_of_a_model_rank_by_what_is_stored() -> None:
     shop = Shop()
     notes = database(shop).collection("users", Note, indexes=[zkv.Index([("t", "text"), ("title", "text")])])

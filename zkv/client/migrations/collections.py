@@ -24,11 +24,13 @@ from zkv.documents.scalars.types import shown
 from zkv.documents.store.catalogue.view import IsView
 from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.duplicates import DuplicateFinder
+from zkv.documents.store.indexes.entries import entries_of
 from zkv.documents.store.layout.bson_codec import Document, encode
-from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.collection import Index, Namespace
 
 _UNKNOWN: Final = "if your code still needs this index, declare it at the top level of the module and migrate again"
 _KEPT: Final = "an index has the stored value; to store the changed one, set it in a migration"
+_SPLIT_TEXT: Final = "store its text in several documents"
 _MISSED: Final = (
     "filters and sorts test the stored value; store the changed one by a migration, or by saving the model; "
     "for an id, insert the document again, and delete the old one through `raw`; "
@@ -81,6 +83,7 @@ class CollectionRun:
             return
         existing: Sequence[DuplicateFinder] = ()
         new: Sequence[DuplicateFinder] = ()
+        rebuilt: Sequence[Index] = ()
         forms = {one.mapping.model: one.form for one in self._models if one.form.reads_text_ids}
         of_ids = {one: finder_of_ids(store) for one in forms.values()}
         yield from self._text_marks(writes=self._declared.old_release_stopped)
@@ -90,6 +93,7 @@ class CollectionRun:
             existing = yield from finders_of_existing(store, self._namespace)
             with suppress(DocumentError):  # `indexes` reports it
                 new = yield from self._indexes.duplicate_finders()
+                rebuilt = yield from self._indexes.rebuilt_text_indexes()
         releases = yield from self._release_comparison(prune=prune)
         if releases.ends_languages:
             yield from self._replace_text_index(releases)
@@ -104,6 +108,7 @@ class CollectionRun:
                     count_in(report.problems, finding, [shown(outcome.document["_id"])])
                 self._records.note(outcome.document)
                 self._count_calls(calls, outcome)
+                self._try_rebuilds(rebuilt, outcome.document)
                 for finding in releases.misread(outcome.document) if self._count(outcome) else ():
                     self._is_weakened = True
                     count_in(report.problems, finding, [shown(outcome.document["_id"])])
@@ -144,6 +149,16 @@ class CollectionRun:
                 warnings += calls.of_old_release(outcome.stored, outcome.document)
             for finding in warnings:
                 count_in(self._report.warnings, finding, [shown(outcome.document["_id"])])
+
+    def _try_rebuilds(self, rebuilt: Sequence[Index], document: Document) -> None:
+        """Warn of a document that a rebuild will refuse. That is no problem yet, because the old index still serves."""
+        for index in rebuilt:
+            try:
+                entries_of(index, document)
+            except DocumentError as error:
+                what, detail = f"the rebuild of the index {index.name} will fail", f"{error.what}; {_SPLIT_TEXT}"
+                finding = MigrationFinding("calls", self._name, what, detail=detail)
+                count_in(self._report.warnings, finding, [shown(document["_id"])])
 
     def _replace_text_index(self, releases: ReleaseComparison) -> Steps[None]:
         """Replace an index that reads the field `language`, before the documents can get that field."""

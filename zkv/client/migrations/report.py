@@ -20,7 +20,7 @@ class MigrationFinding:
       "weakened" is a problem or a warning about a unique rule or a search. "task" is a task that cannot be used.
       "misread" is a problem about stored values that a validator changes at a read, so that filters miss them.
       "placement" is a step or a problem about whether a collection is `per_tenant`.
-      "calls" is a warning about documents that refuse some writes, or that reads miss.
+      "calls" is a warning about documents that refuse some writes or a rebuild, or that reads miss.
     - `subject`: the collection or task. `what`: the step or the problem.
     - `count` of the documents or jobs, and up to five of their ids as `examples`. `detail` is about the first.
     - `tenants`: the names of all tenants with this finding. `examples` and `detail` are from the first of them.

@@ -12,10 +12,11 @@ A changed name or expiry needs only the last commit.
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shard.commands import Delete, Put
 from zkv.documents.errors import Code, DocumentError
 from zkv.documents.store.catalogue.catalogue import check, read_rows
-from zkv.documents.store.catalogue.index_library_versions import is_readable, own_library
+from zkv.documents.store.catalogue.index_library_versions import awaits_form, in_best_form, is_readable, own_library
 from zkv.documents.store.catalogue.state import StoreState, attempts
 from zkv.documents.store.index_builds import rebuilds
 from zkv.documents.store.index_builds.builds import await_build, remove, try_build
@@ -96,6 +97,13 @@ class IndexMigration:
         collection, wanted = yield from self._read()
         new = [index for index in wanted if index.is_unique and _source(collection, index) is None]
         return [DuplicateFinder(index, self._state.required_disk) for index in new]
+
+    def rebuilt_text_indexes(self) -> Steps[list[Index]]:
+        """Return each text index with an older form that stays, as its rebuild after `zkv upgrade finish` makes it."""
+        collection, wanted = yield from self._read()
+        sources = [_source(collection, index) for index in wanted]
+        staying = [one for one in collection.ready_indexes if one in sources or not _competes(one, wanted)]
+        return [in_best_form(one, PROTOCOL_VERSION) for one in staying if awaits_form(one, PROTOCOL_VERSION)]
 
     def before_and_after(self, *, prune: bool) -> Steps[tuple[list[Index], list[Index]]]:
         """Return the present indexes, with the rules that writes obey, and those after a migration that succeeds."""

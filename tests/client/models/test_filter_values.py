@@ -216,9 +216,11 @@ def test_excluding_none_holds_for_a_required_field(tickets: Any) -> None:
 
 def test_range_of_addresses_is_refused() -> None:
     hosts = holding(create_model("Host", address=IPv4Address), {"address": "10.0.0.10"})
-    with pytest.raises(zkv.CodecError, match="not its address"):
-        hosts.count_documents({"address": {"$gte": IPv4Address("10.0.0.9"), "$lte": "10.0.0.20"}})
+    for bound in (IPv4Address("10.0.0.9"), "10.0.0.9"):
+        with pytest.raises(zkv.CodecError, match="not its address"):
+            hosts.count_documents({"address": {"$gte": bound}})
     assert hosts.count_documents({"address": {"$in": ["10.0.0.9", "10.0.0.10"]}}) == 1
+    assert hosts.count_documents({"address": IPv4Address("10.0.0.10")}) == 1
 
 
 def test_sum_skips_no_invalid_document() -> None:

@@ -35,7 +35,7 @@ UNCHECKED: Final = "to test what is stored, use `$exists`, the collection's `raw
 ARRAYS: Final = (list, tuple, set, frozenset, deque)
 _NUMBERS: Final = (int, float, Decimal, Decimal128)
 _SECRETS: Final[dict[str, type]] = {"SecretStr": str, "SecretBytes": bytes}
-_ADDRESSES: Final = tuple(one for one in STORED_AS_TEXT if one.__module__ == "ipaddress")
+ADDRESSES: Final = tuple(one for one in STORED_AS_TEXT if one.__module__ == "ipaddress")
 _PATTERNS: Final = (re.Pattern, Regex)
 _COMPARABLE: Final[dict[type, tuple[type, ...]]] = {  # by the class of a field; a subclass stands before its base
     bool: (bool,),
@@ -86,7 +86,7 @@ def _typed(value: Any, shape: Shape, place: str, is_bound: bool) -> list[Any]:
     value = value.value if isinstance(value, Enum) else value
     kinds = [kind for kind, _ in shape.options if kind is not Literal and not issubclass(kind, Enum)]
     choices = [one.value if isinstance(one, Enum) else one for one in shape.choices]
-    if is_bound and any(issubclass(kind, _ADDRESSES) for kind in kinds):
+    if is_bound and any(issubclass(kind, ADDRESSES) for kind in kinds):
         raise Refused(
             f"a range would compare the text of {place}, not its address", "use $in or $regex, or store an int"
         )

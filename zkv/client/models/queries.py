@@ -9,7 +9,7 @@ import msgspec
 from bson import Regex
 
 from zkv.client.models.building import serialized_at
-from zkv.client.models.filter_values import ARRAYS, UNCHECKED, can_be_array, can_be_none, readings
+from zkv.client.models.filter_values import ADDRESSES, ARRAYS, UNCHECKED, can_be_array, can_be_none, readings
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.shapes import ANY, Refused, Shape, is_model
 from zkv.client.models.stored_tests import LOGICAL
@@ -23,6 +23,7 @@ _BETWEEN_TIMES: Final = ("$eq", "$ne", "$cmp", "$in", *_RANGES, "$subtract", "$d
 NOW: Final = Shape(Annotated[datetime, msgspec.Meta(tz=True)])
 _SETTING: Final = ("$set", "$setOnInsert")
 _PATHS_MAX: Final = 256  # that are cached; the keys of a dict can make any number
+_NEEDS_READING: Final = (*ARRAYS, dict, *ADDRESSES)  # even if the value has the class of its field
 USE_RAW: Final = "use the collection's `raw`, which has the stored names and values"
 
 
@@ -188,7 +189,7 @@ class Translation:
         """List the stored values that stand for a value which is compared with a field, or with its items."""
         if type(value) is str and operator not in _RANGES and shape.has_text(value):
             return [value]
-        is_typed = type(value) is shape.only and not isinstance(value, (*ARRAYS, dict))
+        is_typed = type(value) is shape.only and not isinstance(value, _NEEDS_READING)
         found = [value] if is_typed else readings(value, shape, place, is_bound=operator in _RANGES)
         if shape.items.options and len(shape.options) == 1 and not isinstance(value, ARRAYS):
             shape = shape.items

@@ -338,7 +338,7 @@ class Cluster:
         return process.returncode
 
     def leader_of(self, key: bytes | str, table: str = "default") -> str:
-        """The name of the node that reports itself as leader of the key's shard. Waits until there is one."""
+        """The name of the node that reports itself as leader of the key's shard. Waits until clients reach one."""
         with self.client() as client:
             shard = self._shard_of(client, key.encode() if isinstance(key, str) else key, table)
             found: list[str] = []
@@ -347,7 +347,7 @@ class Cluster:
                 found[:] = self._leaders(client, shard)
                 return bool(found)
 
-            self._wait(has_leader, _SERVE_S, f"shard {shard} of {table} has no leader")
+            self._wait(has_leader, _SERVE_S, f"shard {shard} of {table} has no leader that answers clients")
         return found[0]
 
     def wait_until_serving(self) -> None:

@@ -64,11 +64,12 @@ def test_free_texts_and_unknown_fields_stay_out() -> None:
         gateways=[Gateway(report)],
         unserved_ttl=[f"crm:{MARK}.sessions"],
         tasks=[TaskProblem(Kind.DEAD_LETTERS, MARK, MARK, MARK)],
+        tasks_error=MARK,
     )
     files = cluster_files({"c": status}, fake.map, whole)
     assert_unmarked(repr(files))
     assert '"new_number": 7' in json.dumps(files["processes.json"])
-    for problem in ("limit of connections", "gateway g1 has refused", "TTL indexes", "dead letters"):
+    for problem in ("limit of connections", "gateway g1 has refused", "TTL indexes", "dead letters", "not all tasks"):
         assert problem in str(files["health.txt"])
 
 

@@ -49,8 +49,9 @@ def cluster_files(answers: Answers, snapshot: MapSnapshot | None, whole: Cluster
     add_cluster(metrics, statuses, replace(state, tasks=list(dict.fromkeys(state.tasks))))
     gateways = {f"gateway/{one.report.name}": one.row() for one in state.gateways or ()}
     rows = {"nodes": state.node_rows(), "tables": state.table_rows(), "shards": state.shard_rows()}
+    unchecked = ["not all tasks were checked"] if whole is None or whole.tasks_error else []
     return {
-        "health.txt": "".join(f"{line}\n" for line in problems(state)) or "no problems\n",
+        "health.txt": "".join(f"{line}\n" for line in problems(state) + unchecked) or "no problems\n",
         "settings.json": structs.asdict(snapshot.tuning) | state.coordinator.tuning,
         "map.json": {"totals": state.totals(), "finished_protocol": state.map.finished, **rows},
         "processes.json": statuses | gateways,

@@ -7,20 +7,22 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.node.app_users import CLIENT_ID, HEAD, OWN, UUID, AppNodes, filled, name_row, range_reads
-from tests.core.node.three_nodes import NAMES
-from tests.core.node.users import POLICY, adopt, answer, reason_of
+from tests.core.node.three_nodes import CLUSTER, NAMES
+from tests.core.node.users import POLICY, TOKEN, adopt, answer, reason_of
 from zkv import limits
 from zkv.core.access.rules import AccessRules, Grant, Right, Role
 from zkv.core.access.tenant_rights import tenant_grant, tenant_rights
 from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.formats.collection_ids import new_id_in
+from zkv.core.protocol.access_messages import UserRequest
+from zkv.core.protocol.frames import RequestFrame
 from zkv.core.protocol.messages import HeartbeatAck
 from zkv.core.shard import atomic_batch as atomic
 from zkv.core.shard.changefeed.messages import ReadChanges
 from zkv.core.shard.changefeed.timed_messages import ReadSelectedChanges, ReadTimedChanges, Wanted
-from zkv.core.shard.commands import Delete, Put, Reason
+from zkv.core.shard.commands import Delete, Put, Reason, ScanGroup
 from zkv.core.shard.grants.messages import CachedRead
-from zkv.core.shard.grants.reservations import Reserve
+from zkv.core.shard.grants.reservations import Reserve, Reserved
 from zkv.core.shard.large_values.piece_reads import ReadPiece
 from zkv.core.shard.read_views import messages as views
 from zkv.core.shard.request_groups import Group
@@ -28,6 +30,7 @@ from zkv.core.shard.waiting.messages import WaitForChange
 from zkv.core.shardmap.partitioner import after_prefix
 from zkv.documents.store.layout.keys import former_key, loss_key, name_key, sessions_of_name
 from zkv.ids import NodeId
+from zkv.wire import codec
 
 pytestmark = pytest.mark.rule(123)
 
@@ -147,6 +150,24 @@ def test_the_right_does_not_pass_to_a_later_tenant_of_the_name(nodes: AppNodes) 
     assert not any(map(nodes.permits, range_reads(nodes, NAME, NAME + b"\0")))
     nodes.store(*rows_of("acme", ID))
     assert (nodes.permits(nodes.read(NAME)), nodes.permits(pinned_read(nodes, NAME))) == (True, False)
+
+
+def test_a_read_that_waits_gets_no_row_of_a_later_tenant(nodes: AppNodes, monkeypatch: pytest.MonkeyPatch) -> None:
+    reads, waiting = nodes.machines[nodes.first].node.service.reads, list[tuple[object, ...]]()
+    groups = (nodes.read(ROW), nodes.read(NAME), ScanGroup(*HEAD, False, NAME, NAME + b"\0", b"", 1, False))
+    with monkeypatch.context() as patch:
+        patch.setattr(type(reads), "accept", lambda _, *arguments: waiting.append(arguments))
+        nodes.machines[nodes.first].inbox.append(codec.encode(UserRequest(TOKEN, RequestFrame(CLUSTER, 1, groups))))
+        nodes.run(lambda: len(waiting) == len(groups))
+    nodes.store(*rows_of("acme", NEXT_ID))
+    for arguments in waiting:
+        reads.accept(*arguments)
+    nodes.pass_ms(20)
+    assert [*map(reason_of, nodes.answers[nodes.first][-3:])] == [Reason.ACCESS_DENIED] * 3
+
+
+def test_a_reservation_has_no_rows(nodes: AppNodes) -> None:
+    assert nodes.reply_to(Reserve(*HEAD, 1, 1, (ROW,), (), ())) == Reserved(HEAD[0], True)
 
 
 def test_a_refusal_does_not_show_whether_a_tenant_exists(nodes: AppNodes) -> None:

@@ -57,6 +57,7 @@ class PendingWrites:
         self.latencies = RequestLatencies()
         self.owners = ConnectionOwners()
         self.clock = NodeClock()
+        self.has_tenant_rights: Callable[[ReplyRoute], bool] = lambda route: False  # the node sets it
         self.on_applied: Callable[[WritingGroup, Sequence[Result]], None] | None = None  # while the audit log waits
 
     def queue(self, shard: ShardId) -> ShardRequestQueue:

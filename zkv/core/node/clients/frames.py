@@ -69,6 +69,7 @@ class ClientFrames:
         self._owners = pending.owners.known
         self._backlogged = service.queued.backlogged = backlogged
         service.reads.changefeeds.admitted_page = self._admitted_page
+        pending.has_tenant_rights = self._has_tenant_rights
 
     def submit(self, frame: RequestFrame, origin: bytes, cluster: int) -> None:
         """Handle a frame of a client that needs no login."""
@@ -206,6 +207,8 @@ class ClientFrames:
         self._pending.answers.setdefault(ReplyRoute(_THIS_NODE, message.origin), []).extend(message.replies)
 
     def _submit_permitted(self, groups: Iterable[Group], route: ReplyRoute, user: str, *, forward: bool) -> None:
+        if self._access.clients.rules.tenant_patterns(user):
+            self._service.reads.refusal_of_rows = self._refusal_of_rows
         for group in groups:
             if self.meter is not None and not route.node:
                 self.meter.begin(route.origin, group)
@@ -221,6 +224,16 @@ class ClientFrames:
                 self._service.read_views.masked_table = None
             else:
                 self._submit(admitted, route, user, forward=forward)
+
+    def _has_tenant_rights(self, route: ReplyRoute) -> bool:
+        return bool(self._access.clients.rules.tenant_patterns(self._pending.owners.of(route).user))
+
+    def _refusal_of_rows(self, route: ReplyRoute, group: Group) -> Refusal | None:
+        """Check a read again with the rows that it has found: its tenant can have been replaced while it waited."""
+        if not self._has_tenant_rights(route):
+            return None
+        admitted = self._access.admitted(self._pending.owners.of(route).user, group, route.origin)
+        return admitted if isinstance(admitted, Refusal) else None
 
     def _admitted_page(self, route: ReplyRoute, group: ReadChanges, page: Changes) -> Changes | Refusal:
         user = self._pending.owners.of(route).user

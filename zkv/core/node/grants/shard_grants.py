@@ -18,11 +18,12 @@ from zkv.core.node.grants.changed_keys import (
 from zkv.core.node.grants.lease import GrantCounts, Lease
 from zkv.core.node.grants.reservation import ReservationCounts
 from zkv.core.node.grants.shard_reservations import ShardReservations, Verdict
-from zkv.core.node.pending_requests import PendingWrite
+from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
 from zkv.core.node.pending_writes import PendingWrites
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard.commands import EFFECT_NONE, EFFECT_UNKNOWN, Reason, Rejected
 from zkv.core.shard.grants.messages import ALL_KEYS, Invalidate
+from zkv.core.shard.grants.reservations import Reserved
 from zkv.core.shard.state_machine import ShardStateMachine
 
 REPEAT_MS: Final = 50  # until an invalidation is sent again
@@ -67,7 +68,7 @@ class ShardGrants:
         assert hosted.machine is not None
         assert hosted.replica.leader_state is not None
         self.leases: dict[bytes, Lease] = {}  # by holder
-        self.reservations = ShardReservations(host, hosted, reservation_counts, pending.answer)
+        self.reservations = ShardReservations(host, hosted, reservation_counts, self._answer_reservation)
         self.waiting: dict[Line, WaitingWrites] = {}
         self.closed_until_ms = 0
         self._host = host
@@ -80,6 +81,11 @@ class ShardGrants:
         self._unapplied: dict[int, ChangedKeys] = {}  # by index
         self._refused: ChangedKeys | None = None  # of the last entry that the guard has refused
         self._refused_until_ms = 0
+
+    def _answer_reservation(self, route: ReplyRoute, reply: Reserved) -> None:
+        """A user with a right on one tenant reads the rows by a further request, which is checked (rule 123)."""
+        is_withheld = reply.rows and self._pending.has_tenant_rights(route)
+        self._pending.answer(route, Reserved(reply.id, reply.is_held) if is_withheld else reply)
 
     @property
     def is_leading(self) -> bool:

@@ -37,7 +37,7 @@ from zkv.core.raft.election import FOREVER_MS
 from zkv.core.shard.atomic_batch import CONDITIONS, AtomicGroup, ExtendTtl, PartGroup
 from zkv.core.shard.grants.reservations import RESERVED, EndReservation, Reserve, Reserved, shown_key
 from zkv.core.shard.key_layout import WriteBatch
-from zkv.core.shard.request_groups import GroupReply, WritingGroup
+from zkv.core.shard.request_groups import WritingGroup
 from zkv.core.shard.stamped_reads import (
     StampedReserve,
 )
@@ -68,7 +68,7 @@ class ShardReservations:
         host: MultiRaft[ShardStateMachine],
         hosted: LocalReplica[ShardStateMachine],
         counts: ReservationCounts,
-        reply: Callable[[ReplyRoute, GroupReply], None],
+        reply: Callable[[ReplyRoute, Reserved], None],
     ) -> None:
         self.held: dict[int, Reservation] = {}
         self.waiting: list[ReserveRequest] = []

@@ -192,7 +192,8 @@ def test_queries_see_the_text_that_a_read_returns(kind: Any, text: Any, lower: s
     stored = [{"rank": 1, "value": one} for one in (lower, text, higher)]
     things = holding(model, *stored, indexes=INDEXES[index], shop=shop)
     first, value, last = (things.find_one({"id": id}).value for id in range(3))
-    for filter in ({"value": value}, {"rank": 1, "value": {"$gt": first, "$lt": last}}):
+    between = value if kind in (IPv4Address, IPv6Address) else {"$gt": first, "$lt": last}  # such a range is refused
+    for filter in ({"value": value}, {"rank": 1, "value": between}):
         assert ([one.id for one in things.find(filter)], things.count_documents(filter)) == ([1], 1)
     assert list(map(str, things.distinct("value"))) == list(map(str, (first, value, last)))
     assert things.count_documents({"value": {"$ne": value}}) == 2

@@ -227,3 +227,41 @@ def test_sum_skips_no_invalid_document() -> None:
     orders = holding(create_model("Order", name=str, total=Decimal), {"name": "a", "total": "19.90"}, {"total": "5"})
     with pytest.raises(zkv.CodecError, match="is not a valid Order"):
         orders.aggregate([{"$group": {"_id": None, "sum": {"$sum": "$total"}}}]).to_list()
+
+
+@dataclass
+class Sale:
+    who: str
+    total: int
+
+
+@pytest.mark.parametrize(
+    "computed",
+    [
+        "$sum",
+        {"$add": ["$sum", 0.5]},
+        {"$divide": ["$sum", 1]},
+        {"$ifNull": ["$sum", 0]},
+        {"$multiply": [{"$size": "$all"}, 6]},
+        {"$map": {"input": "$all", "in": {"$add": ["$$this", 1]}}},
+    ],
+)
+def test_text_beside_a_computed_number_is_a_number(computed):
+    sales = database(Shop()).collection("sales", Sale)
+    sales.insert_many([Sale("a", 5), Sale("a", 20), Sale("b", 2)])
+    group = {"$group": {"_id": "$who", "sum": {"$sum": "$total"}, "all": {"$push": "$total"}}}
+
+    def matching(condition):
+        stages = [group, {"$set": {"n": computed}}, {"$match": {"n": condition}}]
+        return [one["_id"] for one in sales.aggregate(stages)]
+
+    assert matching({"$gte": "10"}) == matching({"$gte": "9.5"}) == matching({"$gte": 10}) == ["a"]
+    with pytest.raises(zkv.ZkvError, match="not a valid int or float"):
+        matching({"$gte": "ten"})
+
+
+def test_text_stays_a_text_beside_a_value_that_can_be_one():
+    sales = database(Shop()).collection("sales", Sale)
+    sales.insert_many([Sale("a", 5), Sale("b", 20)])
+    label = {"$cond": [{"$gt": ["$total", 10]}, {"$add": ["$total", 1]}, {"$toString": "$total"}]}
+    assert [one["who"] for one in sales.aggregate([{"$set": {"n": label}}, {"$match": {"n": "5"}}])] == ["a"]

@@ -11,6 +11,7 @@ from zkv.client.models.shapes import ANY, Refused, Shape, fields_in, is_array
 Fields: TypeAlias = dict[str, tuple[str, Shape]]  # by its name in Python, the stored name and the shape of a field
 NOTHING: Final = Shape()  # of None, and of a missing value
 DECIMAL: Final = Shape(Decimal)
+NUMBER: Final = Shape(Any)  # a computed one. It is like ANY, except that a text beside it becomes a number.
 
 
 class ArrayShape(Shape):
@@ -70,7 +71,13 @@ def item_of(shape: Shape) -> Shape:
     """Return the shape of the items of an array. As for `$unwind`, any other value is its own item."""
     if is_array(shape.only):
         return shape.items
-    return Shape(*shape.items.annotations, *shape.models) if shape.items.options and shape is not ANY else shape
+    has_items = shape.items.options and shape not in (ANY, NUMBER)
+    return Shape(*shape.items.annotations, *shape.models) if has_items else shape
+
+
+def is_number(shape: Shape) -> bool:
+    """Whether each value of a shape is a number or None."""
+    return shape is NUMBER or {kind for kind, _ in shape.options} <= {int, float, Decimal}
 
 
 def step(shape: Shape, name: str) -> tuple[str, Shape] | None:
@@ -110,6 +117,8 @@ def have_same_names(shapes: Sequence[Shape]) -> bool:
 
 def joined(shapes: Sequence[Shape]) -> Shape:
     """Return the shape of a value that has one of these. They have the same names, or else no renames."""
+    if NUMBER in shapes:
+        return NUMBER if all(map(is_number, shapes)) else joined([ANY if one is NUMBER else one for one in shapes])
     shapes = [one for one in shapes if one.options]
     if all(_is_same(one, shapes[0]) for one in shapes):
         return shapes[0] if shapes else NOTHING

@@ -15,17 +15,20 @@ import msgspec
 from zkv.client.models.computed_shapes import (
     DECIMAL,
     NOTHING,
+    NUMBER,
     ArrayShape,
     DocumentShape,
     ObjectShape,
     as_object,
     has_renames,
     have_same_names,
+    is_number,
     item_of,
     joined,
     new_object,
     step,
 )
+from zkv.client.models.filter_values import readings
 from zkv.client.models.mapping import ModelMapping
 from zkv.client.models.queries import NOW, USE_RAW, Translation, is_constant, is_path, items_of, undotted
 from zkv.client.models.shapes import ANY, Refused, Shape, is_array
@@ -54,6 +57,16 @@ _SOME_ITEMS: Final = ("$firstN", "$lastN", "$minN", "$maxN")
 _RANKING: Final = ("$top", "$bottom", "$topN", "$bottomN")
 _IGNORING_NAMES: Final = ("$size", "$isArray", "$type", "$and", "$or", "$not", "$toBool", "$bsonSize")
 _MAKING_TIMES: Final = ("$dateTrunc", "$dateAdd", "$dateSubtract", "$toDate", "$dateFromString", "$dateFromParts")
+_MAKING_NUMBERS: Final = {
+    *(*_SCALING, "$sum", "$avg", "$abs", "$pow", "$sqrt", "$exp", "$ln", "$log", "$log10", "$rand", "$cmp"),
+    *("$sin", "$cos", "$tan", "$asin", "$acos", "$atan", "$atan2", "$degreesToRadians", "$radiansToDegrees"),
+    *("$sinh", "$cosh", "$tanh", "$asinh", "$acosh", "$atanh", "$bitAnd", "$bitOr", "$bitXor", "$bitNot"),
+    *("$toInt", "$toLong", "$toDouble", "$count", "$size", "$bsonSize", "$binarySize", "$strLenCP", "$strLenBytes"),
+    *("$strcasecmp", "$indexOfArray", "$indexOfCP", "$indexOfBytes", "$stdDevPop", "$stdDevSamp", "$median"),
+    *("$rank", "$denseRank", "$documentNumber", "$covariancePop", "$covarianceSamp", "$derivative", "$integral"),
+    *("$expMovingAvg", "$linearFill", "$dateDiff", "$year", "$month", "$week", "$hour", "$minute", "$second"),
+    *("$millisecond", "$dayOfYear", "$dayOfMonth", "$dayOfWeek", "$isoWeek", "$isoWeekYear", "$isoDayOfWeek"),
+}
 _RENAMED_DEPTH_MAX: Final = 16  # a model can contain itself
 _TIMEDELTA: Final = Shape(timedelta)
 _TIME: Final = Shape(datetime)
@@ -148,6 +161,9 @@ class Expressions(Translation):
             super()._require_optional(path, inside, place)
 
     def _readings(self, value: Any, shape: Shape, place: str, operator: str = "$eq") -> list[Any]:
+        if isinstance(value, str) and item_of(shape) is NUMBER:
+            value = readings(value, Shape(int, float), place)[0]
+        shape = ANY if shape is NUMBER else shape
         if isinstance(value, timedelta) and shape is ANY:
             raise _unknown_unit()
         return super()._readings(value, shape, place, operator)
@@ -192,7 +208,7 @@ class Expressions(Translation):
             spec = [one.spec for one in operands] if is_list else operands[0].spec
         if name in _MAKING_TIMES or shape is _TIME:  # it is naive if the times that it comes from are
             shape = _TIMES.get(frozenset(self._are_naive[start:]), _TIME)
-        return Term({name: spec}, shape)
+        return Term({name: spec}, NUMBER if shape is ANY and name in _MAKING_NUMBERS else shape)
 
     def _argument(self, given: Any) -> Any:
         """Translate a named argument. A list stays one, because `$zip` takes no expression in its place."""
@@ -329,7 +345,9 @@ def _number_shape(name: str, operands: list[Shape]) -> Shape:
     is_ratio = name == "$divide" and [one.only for one in operands[1:]] == [timedelta]
     if timedelta in kinds and name != "$toDecimal" and not is_ratio:  # as in Python
         return _TIMEDELTA
-    return DECIMAL if name == "$toDecimal" or (Decimal in kinds and kinds.isdisjoint((date, datetime))) else ANY
+    if name == "$toDecimal" or (Decimal in kinds and kinds.isdisjoint((date, datetime))):
+        return DECIMAL
+    return NUMBER if all(map(is_number, operands)) or all(are_times) else ANY
 
 
 def _require_one_unit(operands: list[Shape]) -> None:

@@ -42,6 +42,7 @@ from zkv.testing import Cluster
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 ROWS = {b"%05d" % number: Random(number).randbytes(50) for number in range(20_000)}
+LATER = dict.fromkeys(list(ROWS)[::2], b"later")
 KILL_AT_HALF = """
 import os, signal
 from zkv.backup.journal import Journal
@@ -50,9 +51,14 @@ Journal.record = lambda *arguments: record(*arguments) if next(count) else os.ki
 """
 STOP_BEFORE_A_WRITE = """
 import os, signal
-from zkv.backup.row_writer import RowWriter
-write, count = RowWriter.write, iter(range(-3, 1_000))
-RowWriter.write = lambda *arguments: (next(count) or os.kill(os.getpid(), signal.SIGSTOP), write(*arguments))
+from zkv.client.callback_client import CallbackClient
+submit, count = CallbackClient.submit, iter(range(-4, 1_000))
+def stop_and_submit(driver, *arguments):
+    if not next(count):
+        driver.drain()
+        os.kill(os.getpid(), signal.SIGSTOP)
+    submit(driver, *arguments)
+CallbackClient.submit = stop_and_submit
 """
 
 
@@ -66,11 +72,6 @@ def cluster():
 def client(cluster):
     with cluster.client(timeout_s=60) as client:
         yield client
-
-
-@pytest.fixture(autouse=True)
-def short_wait(monkeypatch):
-    monkeypatch.setattr(journal, "CONFIRM_S", 0.1)
 
 
 def command(cluster, *words):
@@ -229,17 +230,31 @@ def test_restore_does_not_continue_after_that_of_another_backup(cluster, client,
     assert {value for _, value in client.scan(table="days")} == {b"tuesday"}
 
 
-def test_suspended_restore_writes_nothing_after_another_has_completed_it(cluster, client, tmp_path):
-    save_rows(tmp_path, "twice", 10)
-    words = ["restore", tmp_path, "--replace", "--processes", 1]
-    hook = f"{STOP_BEFORE_A_WRITE}\nimport zkv.backup.journal; zkv.backup.journal.CONFIRM_S = {journal.CONFIRM_S}"
-    with zkv_process(hook, *words, "--address", cluster.address) as first:
+@pytest.mark.rule(122, cases=["in-place"])
+@pytest.mark.parametrize(
+    ("first_options", "options", "id_ms"),
+    [
+        pytest.param([], [], limits.CLIENT_ID_MS, id="in-place"),
+        pytest.param(["--replace"], ["--replace"], limits.CLIENT_ID_MS, id="staged"),
+        pytest.param([], [], 0, id="new-id"),
+        pytest.param([], ["--replace"], limits.CLIENT_ID_MS, id="another-restore"),
+    ],
+)
+def test_suspended_restore_writes_nothing_after_another_has_completed_it(
+    cluster, client, tmp_path, first_options, options, id_ms
+):
+    table = token_hex(4)
+    save_rows(tmp_path, table, 10)
+    words = ["restore", tmp_path, "--processes", 1]
+    hook = f"{STOP_BEFORE_A_WRITE}\nimport zkv.limits; zkv.limits.CLIENT_ID_MS = {id_ms}"
+    with zkv_process(hook, *words, *first_options, "--address", cluster.address) as first:
         wait_until(lambda: psutil.Process(first.pid).status() == psutil.STATUS_STOPPED, "the fourth write")
-        assert command(cluster, *words) == 0
-        client.mput(dict.fromkeys(ROWS, b"later"), table="twice")
+        assert command(cluster, *words, *options, "--yes") == 0
+        client.mdelete(list(ROWS), table=table)
+        client.mput(LATER, table=table)
         first.send_signal(signal.SIGCONT)
         assert first.wait() != 0
-    assert {value for _, value in client.scan(table="twice")} == {b"later"}
+    assert dict(client.scan(table=table)) == LATER
 
 
 @pytest.mark.parametrize("options", [(), ("--replace",)], ids=["in-place", "staged"])

@@ -127,6 +127,15 @@ FAULTS = (
         why=_WHY,
     ),
     Mutant(
+        "successor of a restore ends no session",
+        "122",
+        "a suspended restore overwrites newer rows",
+        (Edit("zkv/backup/journal.py", "product(earlier | self._others, tables)", "product((), tables)"),),
+        seeds=0,
+        tests=("tests/cluster/test_shared_restores.py",),
+        why=_WHY,
+    ),
+    Mutant(
         "restore checks only the header",
         "refused-backups",
         "a cut backup replaces a table",

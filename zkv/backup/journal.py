@@ -4,14 +4,16 @@ The *journal* is a staged table (rule 76), which is never switched. Its name has
 While it exists, the coordinator keeps all tables of its restore for a day.
 
 The row `plan` says into which tables the shares go. Each attempt writes that row anew, and so takes the restore over.
-An attempt sends rows only while the row has its version, and deletes it before it shows the restored tables.
+Each of its processes records a client id before it writes under it, and then checks that the plan still has its
+version. So a successor finds all ids that can still write, and ends their sessions in the restored tables.
 """
 
 import time
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from contextlib import suppress
 from hashlib import sha256
-from secrets import randbits
+from itertools import product
+from secrets import randbits, token_hex
 from typing import Final, NamedTuple
 
 import msgspec
@@ -20,6 +22,8 @@ import zkv
 from zkv.backup.obstacles import shards_of
 from zkv.backup.piece_writer import Written
 from zkv.backup.queues import QueueChanges
+from zkv.backup.row_writer import RowWriter
+from zkv.backup.tables import end_session
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
 from zkv.core.client.operations import VersionedValue
@@ -28,10 +32,10 @@ from zkv.core.shard.descriptor import ShardState
 from zkv.core.shardmap.messages import MapSnapshot
 from zkv.core.staged_names import JOURNAL, Staged, staged
 from zkv.errors import AccessDeniedError, ConditionFailed, NoSuchTable, NotPossible, ZkvError
-from zkv.ids import TableId
+from zkv.ids import ClientId, TableId
 
-CONFIRM_S = 1.0  # a process sends no rows for longer without reading the plan's version
 _PLAN: Final = b"plan"
+_WRITERS: Final = "writers/"  # each process has a row with its client ids
 _DROP_S: Final = 5.0
 
 
@@ -56,21 +60,23 @@ class Turn(NamedTuple):
     table: str
     version: int
 
-    def guard(self, client: zkv.Client) -> Callable[[], None]:
-        """Return a cheap function that raises TakenOver, at most CONFIRM_S after this attempt has lost its turn."""
-        until_s = 0.0
+    def join(self, client: zkv.Client, writer: RowWriter) -> None:
+        """Record the ids of this writer. Once this attempt has lost its turn, a new id raises TakenOver."""
+        key = _WRITERS + token_hex(8)
 
-        def confirm() -> None:
-            nonlocal until_s
-            for _ in range(2):  # the process can have been suspended during the first read
-                if (now_s := time.monotonic()) < until_s:
+        def announce(ids: list[ClientId]) -> None:
+            with suppress(NoSuchTable):
+                client.put(key, msgspec.msgpack.encode(ids), table=self.table)
+                if (plan := _plan_row(client, self.table)) is not None and plan.version == self.version:
                     return
-                plan = _plan_row(client, self.table)
-                if plan is None or plan.version != self.version:
-                    raise TakenOver
-                until_s = now_s + CONFIRM_S
+            raise TakenOver
 
-        return confirm
+        writer.announce_ids(announce)
+
+
+def _writers(client: zkv.Client, table: str) -> set[ClientId]:
+    rows = client.scan(prefix=_WRITERS, table=table)
+    return {one for _, value in rows for one in msgspec.msgpack.decode(value, type=list[ClientId])}
 
 
 def _plan_row(client: zkv.Client, table: str) -> VersionedValue | None:
@@ -90,9 +96,8 @@ class Journal:
     def __init__(self, client: zkv.Client, subject: object, timeout_s: float) -> None:
         self._client, self._timeout_s = client, timeout_s
         self._target = "" if subject is None else JOURNAL + sha256(msgspec.msgpack.encode(subject)).hexdigest()[:16]
-        self._guard: Callable[[], None] = lambda: None
         self._version = 0  # of the plan that was found
-        self._quiet_at_s = 0.0  # from then on, an earlier attempt sends no more rows
+        self._others: set[ClientId] = set()  # the writers of the dropped journals
         self.restore = randbits(32)
         self.plan: Plan | None = None
         self.turn: Turn | None = None
@@ -112,11 +117,6 @@ class Journal:
         """Whether another attempt could continue this one, or has done so."""
         return self.turn is not None or self.plan is not None
 
-    def confirm(self) -> None:
-        """Raise TakenOver as `Turn.guard` does."""
-        if self.turn is not None:
-            self._guard()
-
     def ignore_earlier(self) -> None:
         """Do not continue the earlier attempt. The coordinator drops its journal when the new one exists."""
         self.restore, self.plan, self._version = randbits(32), None, 0
@@ -127,13 +127,24 @@ class Journal:
         for one, plan, _ in _plans(client, client.shard_map(), lambda one: one.restore != self.restore):
             if any((found.target if (found := staged(name)) else name) in tables for name in plan.tables):
                 with suppress(NoSuchTable, AccessDeniedError):
+                    client.delete(_PLAN, table=one.name)
+                    self._others |= _writers(client, one.name)
                     client.drop_table(one.name, timeout_s=self._timeout_s)
 
-    def begin(self, tables: Iterable[str], queues: QueueChanges, *, is_staged: bool) -> None:
-        """Take over the earlier attempt, or else record that the shares go into these tables. Raises ZkvError."""
+    def begin(self, tables: Collection[str], queues: QueueChanges, *, is_staged: bool) -> None:
+        """Take the turn, and make sure that no earlier restore writes into these tables any more. Raises ZkvError."""
+        if self._target:
+            self._write_plan(tables, queues, is_staged=is_staged)
+        try:
+            earlier = _writers(self._client, self.name) if self.plan else set()
+        except NoSuchTable:
+            raise TakenOver from None
+        for other, table in product(earlier | self._others, tables):
+            end_session(self._client, table, other, self._timeout_s)
+
+    def _write_plan(self, tables: Iterable[str], queues: QueueChanges, *, is_staged: bool) -> None:
+        """Take over the earlier attempt, or else record that the shares go into these tables."""
         client = self._client
-        if not self._target:
-            return
         try:
             if self.plan is None:
                 creation = admin.create_table(self._target, randbits(62), partitioner="range")
@@ -148,8 +159,6 @@ class Journal:
         except ConditionFailed, NoSuchTable:
             raise TakenOver from None
         self.turn = Turn(self.name, version)
-        self._guard = self.turn.guard(client)
-        self._quiet_at_s = time.monotonic() + 2 * CONFIRM_S if self.plan else 0.0
 
     def recorded(self, step: str) -> dict[int, Written]:
         """Return the shares for which earlier attempts have completed this step."""
@@ -176,10 +185,9 @@ class Journal:
             raise TakenOver from None
 
     def close(self) -> None:
-        """Make sure that no other attempt writes from now on, and drop the journal. Raises ZkvError."""
+        """Make sure that no other attempt has taken over, and drop the journal. Raises ZkvError."""
         if self.turn is None:
             return
-        time.sleep(max(0.0, self._quiet_at_s - time.monotonic()))
         try:
             self._client.delete(_PLAN, table=self.name, if_version=self.turn.version)
         except ConditionFailed, NoSuchTable:

@@ -32,7 +32,7 @@ from zkv.backup.queues import RestoredQueues
 from zkv.backup.quotas import present_quotas, quotas_with_sizes, require_rights, restorable_quotas, restore_quotas
 from zkv.backup.row_writer import RowWriter
 from zkv.backup.selection import Selection, tenant_in
-from zkv.backup.shared_writing import EARLY, Load, Shared, SharedWriting, guarded_writer
+from zkv.backup.shared_writing import EARLY, Load, Shared, SharedWriting
 from zkv.backup.shares import Sharing
 from zkv.backup.staging import StagedTables
 from zkv.backup.tables import create_table, raise_versions, require_nodes, restored_version_floor
@@ -349,7 +349,10 @@ class Restore:
 
     def row_writer(self, driver: CallbackClient, is_interrupted: Callable[[], bool]) -> RowWriter:
         """Return a writer for `write`, which raises TakenOver if another attempt continues this restore."""
-        return guarded_writer(driver, self._journal.confirm, is_interrupted)
+        writer = RowWriter(driver, is_interrupted)
+        if self._journal.turn is not None:
+            self._journal.turn.join(self._client, writer)
+        return writer
 
     def write(self, archive: Archive, writer: RowWriter, report: Report) -> int:
         """Write the selected rows of the backup, and return their number. `report` gets the number so far.

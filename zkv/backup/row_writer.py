@@ -18,6 +18,7 @@ from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.request import Request
 from zkv.core.formats.redis import is_redis_database, redis_pages_of
 from zkv.errors import ZkvError
+from zkv.ids import ClientId
 
 _OUTSTANDING: Final = 16  # requests of up to 1,000 rows; their size bounds the memory
 _PIECES_AFTER_DECLINE: Final = 16  # go as ordinary puts, so that few rows are sent twice
@@ -42,6 +43,16 @@ class RowWriter:
         self._has_new_metadata = False  # metadata rows can be in flight
         self._sent_rows = 0
         self._unanswered: list[int] = []  # for each request in flight, `_sent_rows` before its piece
+        self._ids: list[ClientId] = []
+
+    def announce_ids(self, announce: Callable[[list[ClientId]], None]) -> None:
+        """Before the first write under each client id, pass on all ids whose writes can still take effect."""
+
+        def add(client: ClientId) -> None:
+            self._ids.append(client)
+            announce(self._ids)
+
+        self._driver.announce_ids(add)
 
     @property
     def stops(self) -> bool:
@@ -114,6 +125,7 @@ class RowWriter:
         self._driver.drain()
         if self.failure is not None:
             raise self.failure
+        del self._ids[:-1]
 
     def _submit(self, table: str, requests: Sequence[Request[object]], rows: int) -> None:
         """Send the requests of one piece together, as soon as the session's window has room for all its rows."""

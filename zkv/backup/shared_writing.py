@@ -35,16 +35,6 @@ class Load(NamedTuple):
     ageing: Ageing
 
 
-def guarded_writer(driver: CallbackClient, guard: Callable[[], None], is_interrupted: Callable[[], bool]) -> RowWriter:
-    """Return a RowWriter that calls `guard` right before it sends rows."""
-
-    def stops() -> bool:
-        guard()
-        return is_interrupted()
-
-    return RowWriter(driver, stops)
-
-
 class SharedWriting:
     """Runs the steps of a restore that read the shares. `writer` is that of this process."""
 
@@ -92,7 +82,9 @@ def _connected(
 ) -> Iterator[tuple[Load, RowWriter]]:
     with connect() as client, connect_driver() as driver:
         driver.ready()
-        writer = guarded_writer(driver, turn.guard(client) if turn else lambda: None, bool)
+        writer = RowWriter(driver, bool)
+        if turn is not None:
+            turn.join(client, writer)
         writer.staged_names = staged_names
         writer.whole_tables = {table.name for table in load.tables.values()}
         yield load, writer

@@ -1,14 +1,14 @@
 """Describes the tables of a snapshot for a backup, and creates tables from such descriptions in a restore."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from secrets import randbits
 
 import zkv
 from zkv import limits
 from zkv.backup.format import ArchivedTable, Header
 from zkv.core.client import admin
-from zkv.core.client.request import WRITE, AdminRequest, AtomicRequest
+from zkv.core.client.request import WRITE, AdminRequest, AtomicRequest, EndSession, Request
 from zkv.core.client.transactions.open_snapshot import ShardPin
 from zkv.core.protocol.messages import CreateTable
 from zkv.core.shard.atomic_batch import RaiseVersion
@@ -19,6 +19,7 @@ from zkv.core.shardmap.key_groups import group_start
 from zkv.core.shardmap.messages import Partitioner, TableInfo
 from zkv.core.shardmap.slots import key_at
 from zkv.errors import Unavailable
+from zkv.ids import ClientId
 
 _VERSIONS_PER_S = 100_000  # more than one shard gives
 _POLL_S = 0.1
@@ -102,12 +103,21 @@ def raise_versions(client: zkv.Client, name: str, newest: int, timeout_s: float)
 
     Otherwise `if_version` with a version from before the restore could match a row that was written after the restore.
     """
+    _ask_each_shard(client, name, lambda key: _raise(name, key, newest), timeout_s)
+
+
+def end_session(client: zkv.Client, name: str, other: ClientId, timeout_s: float) -> None:
+    """Make every shard of the table refuse the writes under another client's id, also those that are on their way."""
+    _ask_each_shard(client, name, lambda key: EndSession(other, _raise(name, key, 0)), timeout_s)
+
+
+def _ask_each_shard(client: zkv.Client, name: str, at: Callable[[bytes], Request[object]], timeout_s: float) -> None:
     done: dict[int, int] = {}  # shard -> its range version
     while True:
         shards = _shards(client, name)
         if done == {info.shard: info.range_version for info in shards}:
             return
-        requests = [_raise(name, key_at(info), newest) for info in shards]
+        requests = [at(key_at(info)) for info in shards]
         for future in [client.ask(request, timeout_s=timeout_s) for request in requests]:
             future.result()
         done = {info.shard: info.range_version for info in shards}

@@ -13,6 +13,7 @@ from zkv.core.client.request import Request
 from zkv.core.client.steps import Steps, Together
 from zkv.core.shardmap.shard_map import ShardMap
 from zkv.errors import ZkvError
+from zkv.ids import ClientId
 from zkv.net.clock import now_ms
 from zkv.net.poller import File, Source
 
@@ -42,6 +43,15 @@ class CallbackClient:
     def wait_for_space(self, is_interrupted: Callable[[], bool]) -> None:
         """Let writes wait for a full disk to free space, within their timeout, unless `is_interrupted()`."""
         self._sockets.router.wait_for_space(is_interrupted)
+
+    def announce_ids(self, announce: Callable[[ClientId], None]) -> None:
+        """Pass the present client id to `announce`, and each later one before its first write.
+
+        If `announce` raises, so does that turn, and the client can then only be closed.
+        """
+        sessions = self._sockets.router.sessions
+        announce(sessions.current.client)
+        sessions.announce = announce
 
     def submit(self, request: Request[object], done: Done) -> None:
         """Submit a request. A later turn calls `done`, by the deadline at the latest."""

@@ -9,6 +9,7 @@ evict the idle sessions of other clients.
 """
 
 from collections import deque
+from collections.abc import Callable
 
 from zkv import limits
 from zkv.core.raft.ready import Rng
@@ -16,6 +17,7 @@ from zkv.ids import ClientId
 
 TIMESTAMP_BYTES = 6
 _TIMESTAMP_MS_MAX = (1 << 8 * TIMESTAMP_BYTES) - 1
+_ABOVE_ALL_NUMBERS = 1 << 48
 
 
 class SequenceRange:
@@ -66,6 +68,11 @@ class ClientSession:
         return sequences
 
 
+def last_number_of(client: ClientId) -> SequenceRange:
+    """Return a number for a write under another client's id. A shard that applies it refuses all earlier numbers."""
+    return ClientSession(client, first=_ABOVE_ALL_NUMBERS).allot(1)
+
+
 def client_id(created_ms: int, rng: Rng) -> ClientId:
     """A new client id: 6 bytes with the creation time (big-endian, ms since 1970), then 10 random bytes."""
     random = bytes([rng.randrange(0, 256) for _ in range(10)])
@@ -85,12 +92,14 @@ class ClientSessions:
     """The write sessions of one client. New writes get their numbers from `current`.
 
     When a session is replaced, its unfinished writes keep it. Large transactions use a session of their own.
+    `announce` gets the id of each further `current` session before its first write, and can prevent that by raising.
     """
 
     def __init__(self, rng: Rng, wall_ms: int, now_ms: int) -> None:
         self._rng = rng
         self._wall_offset_ms = wall_ms - now_ms  # timestamps count from 1970, `now_ms` does not
         self.current = ClientSession(client_id(wall_ms, rng))
+        self.announce: Callable[[ClientId], None] | None = None
         self._of_parts: ClientSession | None = None
         self._renew_ms = now_ms + limits.CLIENT_ID_MS
 
@@ -104,9 +113,9 @@ class ClientSessions:
         return self.current
 
     def _renew_all(self, now_ms: int) -> None:
+        self.renew(self.current, self.current.client, now_ms)
         self._renew_ms = now_ms + limits.CLIENT_ID_MS
         self._of_parts = None
-        self.renew(self.current, self.current.client, now_ms)
 
     def for_parts(self, count: int, now_ms: int) -> ClientSession:
         """Return the session for large transactions, and replace it first if it has no room for `count` numbers.
@@ -125,7 +134,10 @@ class ClientSessions:
         Callers use this after a shard has evicted the session, and when its window is blocked.
         """
         if expired is self.current:
-            self.current = ClientSession(self.id_above(floor, now_ms))
+            client = self.id_above(floor, now_ms)
+            if self.announce is not None:
+                self.announce(client)
+            self.current = ClientSession(client)
         elif expired is self._of_parts:
             self._of_parts = ClientSession(self.id_above(floor, now_ms), limits.PARTS_WINDOW_SEQUENCES)
 

@@ -25,7 +25,7 @@ FAULTS = (
     _simulated(
         "token of a watcher passes its unreturned changes",
         "a resumed watcher misses changes",
-        Edit(_WATCH, "return self._taken if self._ready else write_token", "return write_token"),
+        Edit(_WATCH, "return self._taken if self._ready else self._written", "return self._written"),
     ),
     _simulated(
         "watcher ignores the drop of its collection",
@@ -55,5 +55,10 @@ FAULTS = (
         "watcher trusts a token from before a rename",
         "a forged token reads the changes of another name",
         Edit(_WATCH, "if change.time < self._opened and", "if False and"),
+    ),
+    _tested(
+        "token of a cut collection is plain",
+        "a browser reads the ids at which the shards begin",
+        Edit(_TOKENS, "    if place.secret_borders:", "    if False:"),
     ),
 )

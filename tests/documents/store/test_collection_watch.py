@@ -6,6 +6,7 @@ from base64 import urlsafe_b64decode
 from contextlib import suppress
 from typing import Any
 
+import msgspec
 import pytest
 
 from tests.documents.store.shop import USERS
@@ -17,9 +18,10 @@ from zkv.core.client.request import WAIT
 from zkv.core.shard.changefeed.records import position_of
 from zkv.documents.errors import InvalidWatchToken
 from zkv.documents.methods import CollectionMethods
+from zkv.documents.store.change_streams import watch_tokens
 from zkv.documents.store.change_streams.collection_watch import CollectionWatch
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken
-from zkv.documents.store.change_streams.watch_tokens import place_of, read_token, write_token
+from zkv.documents.store.change_streams.watch_tokens import Place, decrypted_place, place_of, read_token, write_token
 from zkv.documents.store.layout.collection import Namespace
 from zkv.errors import HistoryGone, NoSuchTenant, Timeout, Unavailable
 
@@ -28,6 +30,11 @@ pytestmark = pytest.mark.rule(115)
 OTHER = USERS._replace(collection="other")
 both_placements = pytest.mark.parametrize("namespace", [USERS, INVOICES], ids=["shared", "tenant"])
 present_or_not = pytest.mark.parametrize("exists", [True, False], ids=["present", "absent"])
+
+
+def plain_token(place: Place) -> str:
+    """A token as anyone can write it, and as the last release does."""
+    return watch_tokens._text(USERS, msgspec.msgpack.encode(place))
 
 
 class Watched(TenantShop):
@@ -250,12 +257,12 @@ def test_a_forged_token_reads_only_what_was_written_under_the_name():
     foreign = read_token(OTHER, shop.watch(None, OTHER).token)
     shop.add(2, namespace=OTHER)
     with pytest.raises(HistoryGone):
-        shop.watch(write_token(USERS, foreign))
+        shop.watch(plain_token(foreign))
     shop.run(shop.client.rename_collection(OTHER, USERS))
-    watch = shop.watch(write_token(USERS, foreign))
+    watch = shop.watch(plain_token(foreign))
     with pytest.raises(HistoryGone):
         shop.run(watch.read(1))
-    late = shop.watch(write_token(USERS, read_token(USERS, shop.watch().token)._replace(time=2**63 - 1)))
+    late = shop.watch(plain_token(read_token(USERS, shop.watch().token)._replace(time=2**63 - 1)))
     shop.run(shop.client.rename_collection(USERS, OTHER))
     with pytest.raises(HistoryGone):
         shop.changes(late)
@@ -269,7 +276,47 @@ def test_a_forged_token_cannot_cause_many_requests():
     long = own, own._replace(start=b"/" * 100_000, version=0)
     for forged in (many, long, (own._replace(version=own.version + 9),)):
         with pytest.raises(HistoryGone, match="positions"):
-            shop.watch(write_token(USERS, place._replace(ranges=forged)))
+            shop.watch(plain_token(place._replace(ranges=forged)))
+
+
+def cut_at_an_id() -> tuple[Watched, str]:
+    """Return a collection whose two shards have different versions, and a token that has their border."""
+    shop = Watched()
+    collection = shop.run(shop.client.current(USERS))
+    shop.memory.cuts = [collection.id + b"/d\x3csecret"]
+    page = shop.memory._changes_page
+
+    def lagging_page(window, most=None):
+        found = page(window, most)
+        is_first = not window.position and found.end == shop.memory.cuts[0]
+        return found._replace(position=position_of(shop.memory.version)) if is_first else found
+
+    shop.memory._changes_page = lagging_page
+    return shop, shop.watch().token
+
+
+def test_a_token_hides_the_borders_of_its_collection():
+    shop, token = cut_at_an_id()
+    assert b"secret" not in urlsafe_b64decode(token + "==")
+    shop.add(1, 2)
+    found = shop.changes(shop.watch(token))
+    assert [one.id for one in found] == [1, 2]
+    assert shop.ids(shop.watch(found[0].token)) == [2]
+    for lose in (lambda: shop.run(shop.methods.drop()), lambda: shop.add(3)):
+        lose()
+        with pytest.raises(HistoryGone, match="dropped, renamed or replaced"):
+            shop.watch(token)
+
+
+def test_a_plain_token_works_only_with_the_exact_borders():
+    shop, token = cut_at_an_id()
+    place = decrypted_place(read_token(USERS, token), shop.run(shop.client.current(USERS)).uuid)
+    shop.add(1)
+    assert shop.ids(shop.watch(plain_token(place))) == [1]
+    first, second = place.ranges
+    for guess in (second.start[:-1], second.start + b"s"):
+        with pytest.raises(HistoryGone, match="positions"):
+            shop.watch(plain_token(place._replace(ranges=(first, second._replace(start=guess)))))
 
 
 def test_a_token_has_no_key_of_a_neighbour():
@@ -278,7 +325,7 @@ def test_a_token_has_no_key_of_a_neighbour():
         ranges = [(b"", before, b""), (before, after, position_of(5, key)), (after, b"", position_of(9, after))]
         place = place_of(ResumeToken(encode_cursor(1, map(RangePosition._make, ranges)), own, ""))
         assert place.ranges == ((b"", version, b""),)
-        assert b"secret" not in urlsafe_b64decode(write_token(USERS, place) + "==")
+        assert b"secret" not in urlsafe_b64decode(write_token(USERS, place, b"") + "==")
 
 
 @present_or_not

@@ -28,7 +28,7 @@ from zkv.documents.store.change_streams.rights_after_rename import ProvenNames
 from zkv.documents.store.change_streams.row_events import Event
 from zkv.documents.store.change_streams.start import start_now, started_feed
 from zkv.documents.store.change_streams.time_order import TimeOrder
-from zkv.documents.store.change_streams.watch_tokens import Place, place_of, read_token, write_token
+from zkv.documents.store.change_streams.watch_tokens import Place, decrypted_place, place_of, read_token, write_token
 from zkv.documents.store.changes.collection_event_notes import CREATE
 from zkv.documents.store.changes.descriptions import DELETE, INSERT
 from zkv.documents.store.changes.feed import position_at
@@ -109,7 +109,7 @@ class CollectionWatch[T]:
     @property
     def token(self) -> str:
         """Where another watcher continues after the changes that `take` has returned."""
-        return self._taken if self._ready else write_token(self._namespace, self._reached)
+        return self._taken if self._ready else self._written(self._reached)
 
     @property
     def has_change(self) -> bool:
@@ -124,20 +124,25 @@ class CollectionWatch[T]:
 
     def begin(self, after: object) -> Steps["CollectionWatch[T]"]:
         """Begin after this token, or now if it is None. Raises InvalidWatchToken, HistoryGone and NoSuchTenant."""
-        place = None if after is None else read_token(self._namespace, after)
+        given = None if after is None else read_token(self._namespace, after)
         catalogue, database = self._state.catalogue, self._namespace.database
         catalogue.authority.require(Right.READ, self._namespace)
         self._site = (yield from catalogue.site_of(database)).prefix or apps.digits_of(database)
         present, collection = yield from self._present()
-        if place is None:
+        if given is None:
             self._reached, self._collection = present, collection
             return self
+        place = given if isinstance(given, Place) else collection and decrypted_place(given, collection.uuid)
+        if place is None:
+            raise self._gone(_REPLACED)
         if place.loss is not None and present.loss is None:
             present = place_of(self._token_at((yield from started_feed(self._state, self._site))[1]), 0)
         prefix = self._site if place.loss is not None or collection is None else collection.id
         if place.subject != present.subject:
             raise self._gone(_REPLACED)
-        if not _can_precede(place, present, prefix):
+        # Anyone can write a plain token, and find a border byte by byte from which ones `_can_precede` accepts.
+        is_guess = place is given and not place.secret_borders <= present.secret_borders
+        if is_guess or not _can_precede(place, present, prefix):
             raise self._gone("the token has positions that its shards do not have")
         self._reached = place if place.time < present.time else place._replace(time=present.time, passed=0)
         if place.loss is None:
@@ -145,6 +150,9 @@ class CollectionWatch[T]:
         else:
             yield from self._look()
         return self
+
+    def _written(self, place: Place) -> str:
+        return write_token(self._namespace, place, b"" if self._collection is None else self._collection.uuid)
 
     def _present(self) -> Steps[tuple[Place, Collection | None]]:
         """Return the place after all acknowledged writes, and the collection that has the name there."""
@@ -292,7 +300,7 @@ class CollectionWatch[T]:
         if was_own or is_own:
             operation: Operation = "update" if was_own and is_own else "delete" if was_own else "insert"
             place = place_of(token())
-            self._ready.append(_Found(operation, content, write_token(self._namespace, place)))
+            self._ready.append(_Found(operation, content, self._written(place)))
             self._reached = place
 
 

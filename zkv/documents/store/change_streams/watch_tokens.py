@@ -3,6 +3,8 @@
 A token is not signed, so anyone can make one. That is safe because it has only positions. The catalogue says which keys
 a watcher reads, and the token's hash of their prefix is only compared. The checksum tells a damaged token, or that of
 another collection or tenant. A token has no key of another collection.
+
+A border inside a bucket has an id or indexed values. A place with such a border is encrypted.
 """
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
@@ -21,10 +23,12 @@ from zkv.documents.errors import InvalidWatchToken
 from zkv.documents.store.change_streams.resume_tokens import ResumeToken, end_of_bucket
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import SLASH
+from zkv.documents.store.layout.token_cipher import decrypted, encrypted
 
 _HASH_BYTES: Final = 6
 _TEXT_MAX: Final = 256 * 1024  # characters; a collection needs about 30 for each of its shards
 _FUTURE_IDS: Final = (b"0", b"g")  # after the prefix of its site, an id has hexadecimal digits
+_PURPOSE: Final = b"watch"
 _Number = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 
 
@@ -52,6 +56,11 @@ class Place(NamedTuple):
         """Whether this is a place in the changes with this prefix."""
         return self.subject == _hash(prefix)
 
+    @property
+    def secret_borders(self) -> set[bytes]:
+        """The borders inside buckets."""
+        return {one.start for one in self.ranges if one.start.partition(SLASH)[2]}
+
     def cursor(self, prefix: bytes) -> str:
         """Return the cursor for the keys with this prefix."""
         starts = [b"", *[prefix + one.start for one in self.ranges[1:]]]
@@ -60,6 +69,7 @@ class Place(NamedTuple):
 
 
 _PLACES: Final = msgspec.msgpack.Decoder(Place)
+_CONTENTS: Final[msgspec.msgpack.Decoder[Place | bytes]] = msgspec.msgpack.Decoder(Place | bytes)
 
 
 def place_of(token: ResumeToken, loss: int | None = None) -> Place:
@@ -83,23 +93,36 @@ def _own_position(position: bytes, prefix: bytes) -> tuple[int, bytes]:
     return version + (key > prefix), b""
 
 
-def write_token(namespace: Namespace, place: Place) -> str:
-    """Return the token for this place in the changes of a collection."""
-    return _text(namespace, msgspec.msgpack.encode(place))
+def write_token(namespace: Namespace, place: Place, uuid: bytes) -> str:
+    """Return the token for this place in the changes of the collection with this `uuid`; b"" if it is absent."""
+    content = msgspec.msgpack.encode(place)
+    if place.secret_borders:
+        assert uuid
+        content = msgspec.msgpack.encode(encrypted(content, uuid, _PURPOSE))
+    return _text(namespace, content)
 
 
-def read_token(namespace: Namespace, token: object) -> Place:
-    """Return the place that `write_token` was given. Raises InvalidWatchToken."""
+def read_token(namespace: Namespace, token: object) -> Place | bytes:
+    """Return the place that `write_token` was given, or the bytes for `decrypted_place`. Raises InvalidWatchToken."""
     if not isinstance(token, str):
         raise InvalidWatchToken(f"the token of a watcher must be a str or None, not {type(token).__name__}")
     try:
         content = urlsafe_b64decode(token[:_TEXT_MAX] + "==")[_HASH_BYTES:]
-        place = _PLACES.decode(content) if _text(namespace, content) == token else None
+        place = _CONTENTS.decode(content) if _text(namespace, content) == token else None
     except ValueError:
         place = None
-    if place is None or any(one.start >= other.start for one, other in pairwise(place.ranges)):
+    ranges = place.ranges if isinstance(place, Place) else ()
+    if place is None or any(one.start >= other.start for one, other in pairwise(ranges)):
         raise InvalidWatchToken("the token is damaged, or belongs to another collection or tenant")
     return place
+
+
+def decrypted_place(content: bytes, uuid: bytes) -> Place | None:
+    """Return the place in the bytes from `read_token`, or None unless the collection with this `uuid` has it."""
+    try:
+        return _PLACES.decode(decrypted(content, uuid, _PURPOSE))
+    except ValueError:
+        return None
 
 
 def _text(namespace: Namespace, content: bytes) -> str:

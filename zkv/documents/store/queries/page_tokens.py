@@ -3,14 +3,12 @@
 A token is not signed, so anyone can make one. That is safe because its values are only ever compared with those of
 the query's matches. None becomes part of a filter. Its checksum tells a damaged token, or that of another query.
 
-If the projection hides one of those values, the token is encrypted. The key comes from the collection's random UUID,
-which each client of the collection knows, and the holder of a token does not.
+If the projection hides one of those values, the token is encrypted.
 """
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping
 from hashlib import blake2b
-from importlib import import_module
 from typing import Any, Final, NamedTuple
 
 from zkv.documents.errors import DocumentError, InvalidPageToken
@@ -18,6 +16,7 @@ from zkv.documents.meter import each
 from zkv.documents.query.sort import TIES
 from zkv.documents.store.layout.bson_codec import decode, encode
 from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.layout.token_cipher import decrypted, encrypted
 from zkv.documents.store.planning.page_starts import Position
 from zkv.documents.store.reading.query import Query
 from zkv.documents.values import MISSING, encode_key
@@ -66,7 +65,8 @@ class PageTokens:
         if not isinstance(token, str):
             raise InvalidPageToken(f"the token of a page must be a str or None, not {type(token).__name__}")
         try:
-            content = self._content(urlsafe_b64decode(token + "=="), uuid)
+            whole = urlsafe_b64decode(token + "==")
+            content = decrypted(whole, uuid, self._query) if self.is_secret else whole[_CHECKSUM_BYTES:]
             fields = decode(content) if self._text(content, uuid) == token else {}
         except ValueError, DocumentError:
             fields = {}
@@ -88,25 +88,10 @@ class PageTokens:
 
     def _text(self, content: bytes, uuid: bytes) -> str:
         if self.is_secret:
-            whole = _cipher(uuid).encrypt(content, [self._query])
+            whole = encrypted(content, uuid, self._query)
         else:
             whole = blake2b(self._query + content, digest_size=_CHECKSUM_BYTES).digest() + content
         return urlsafe_b64encode(whole).decode().rstrip("=")
-
-    def _content(self, whole: bytes, uuid: bytes) -> bytes:
-        """Undo `_text`. Raises ValueError."""
-        if not self.is_secret:
-            return whole[_CHECKSUM_BYTES:]
-        try:
-            return bytes(_cipher(uuid).decrypt(whole, [self._query]))
-        except import_module("cryptography.exceptions").InvalidTag:
-            raise ValueError from None
-
-
-def _cipher(uuid: bytes) -> Any:
-    """AES-SIV needs no random number. Its import is slow, and most programs never need it."""
-    key = blake2b(uuid, digest_size=32, person=b"page tokens").digest()
-    return import_module("cryptography.hazmat.primitives.ciphers.aead").AESSIV(key)
 
 
 def _shows(projection: Mapping[str, Any], path: str) -> bool:

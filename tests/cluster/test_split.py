@@ -110,9 +110,9 @@ def test_growing_table_with_delimiter_keeps_groups_whole(cluster: Cluster) -> No
             shard_map = ShardMap(client.shard_map())
             return [info.start for info in shard_map.shards_of(shard_map.tables_by_name["shop"].table)]
 
-        groups = {b"user%d/" % number for number in range(4)}
+        groups = {b"user%d" % number for number in range(4)}
         wait_until(lambda: len(starts()) >= len(groups), "each group has its own shard", within_s=60)
-        assert set(starts()) == {b""} | groups - {b"user0/"}, "no shard begins inside a group, and none is empty"
+        assert set(starts()) == {b""} | groups - {b"user0"}, "no shard begins inside a group, and none is empty"
         wait_until(
             lambda: all(row["one_group"] for row in load_cluster_state(client).shard_rows("shop")),
             "the status lists the shards with one group",

@@ -147,6 +147,6 @@ def test_tour_loses_no_row_and_no_request(
     assert (spread["shards_before"], spread["busiest_before"]) == (1, 3.0)
     assert len(spread["borders"]) == spread["shards_after"] - 1 >= 1
     assert 1.0 <= spread["busiest_after"] <= 2.0
-    assert set(spread["borders"]) <= {f"order:{number:05}" for number in range(5_000, 5_100)}  # within the hot keys
+    assert all("order:05" <= border < "order:051" for border in spread["borders"])  # within the hot keys
     assert all(texts_of(path) for path in found["pictures"])
     assert {Path(path).name for path in found["pictures"]} == {path.name for path in tmp_path.iterdir()}

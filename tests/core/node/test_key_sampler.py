@@ -83,7 +83,7 @@ def test_ascending_or_descending_keys_have_no_split_key(step: int) -> None:
 
 def test_two_ascending_sequences_are_separated() -> None:
     keys = [b"%b%03d" % (name, number) for number in range(50) for name in (b"a", b"b")]
-    assert halved(sampled(keys, looks=1))[1] == b"b000"
+    assert halved(sampled(keys, looks=1))[1] == b"b0"
 
 
 def test_sample_with_too_few_keys_is_empty() -> None:
@@ -129,8 +129,7 @@ def test_sample_after_leadership_loss_is_removed() -> None:
 
 def test_long_key_in_sample_is_cut() -> None:
     long = [bytes([number]) * 4_096 for number in range(1, 100)]
-    _, key = halved(sampled(long))
-    assert len(key) == KEY_BYTES_MAX
+    assert {len(key) for key in sampled(long).keys(SHARD)} == {KEY_BYTES_MAX}
 
 
 def noted(asked: RequestSampler) -> list[bytes]:

@@ -39,7 +39,7 @@ def test_middle_key_halves_the_bytes(values: list[int]) -> None:
     before = list(accumulate((value + 4 + 9 for value in values), initial=0))
     assert size.bytes == before[-1]
     off = [abs(place - size.bytes / 2) for place in before[:-1]]
-    assert off[keys.index(size.size_split_key)] <= min(off) + 5_000
+    assert off[keys.index(size.size_split_key.ljust(4, b"0"))] <= min(off) + 5_000
 
 
 def test_follower_reports_no_shard_stats() -> None:

@@ -24,7 +24,7 @@ def even(rows: int) -> dict[bytes, int]:
 def test_middle_key_is_independent_of_row_order(rows: int) -> None:
     spread = filled(even(rows), seed=rows)
     assert spread.bytes == 100 * rows
-    assert int(spread.middle()) == pytest.approx(rows / 2, abs=rows / 16 + 1)
+    assert int(spread.middle().ljust(6, b"0")) == pytest.approx(rows / 2, abs=rows / 16 + 1)
 
 
 @pytest.mark.interpreted
@@ -40,7 +40,7 @@ def test_middle_key_is_cached_until_change(monkeypatch: pytest.MonkeyPatch) -> N
     before = filled_one.middle()
     assert (filled_one.middle(), len(looked)) == (before, 1)
     filled_one.add(b"zzz", 100_000)
-    assert filled_one.middle() == b"zzz"
+    assert filled_one.middle() == b"zz"
 
 
 def test_empty_histogram_has_no_middle_key() -> None:
@@ -52,7 +52,7 @@ def test_deleted_rows_are_subtracted() -> None:
     for number in range(5_000):
         spread.add(b"%06d" % number, -100)
     assert spread.bytes == 500_000
-    assert int(spread.middle()) == pytest.approx(7_500, abs=600)
+    assert int(spread.middle().ljust(6, b"0")) == pytest.approx(7_500, abs=600)
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -80,4 +80,4 @@ def test_long_middle_key_is_cut_after_its_first_byte_that_differs(shared: int) -
     keys = [b"p" * shared + b"%03d" % number + b"x" * 500 for number in range(100)]
     middle = filled(dict.fromkeys(keys, 100), seed=1).middle()
     assert keys[49] < middle <= keys[50]
-    assert len(middle) == max(16, shared + 2)
+    assert len(middle) == shared + 2

@@ -69,7 +69,7 @@ def test_writes_are_reported_apart_from_reads() -> None:
     assert asked.writes_among(SHARD, -1) == -1
 
 
-@pytest.mark.parametrize(("pages", "expected"), [([SLOTS], b""), ([SLOTS[:10], SLOTS[:9:-1]], SLOTS[10])])
+@pytest.mark.parametrize(("pages", "expected"), [([SLOTS], b""), ([SLOTS[:10], SLOTS[:9:-1]], b"10")])
 def test_scans_are_split_between_their_pages(pages: list[list[bytes]], expected: bytes) -> None:
     machine, asked = Shard().machine, RequestSampler()
     for keys in pages * 1_000:
@@ -87,4 +87,4 @@ def test_a_split_by_size_prefers_a_near_border_between_apps(sizes: tuple[int, ..
     histogram = SizeHistogram()
     for group, size in zip((QUEUE, ORDERS, OTHER_QUEUE, OTHER_ORDERS), sizes, strict=True):
         histogram.add(group + b"row", size)
-    assert histogram.middle(b"/", has_apps=True) == expected
+    assert histogram.middle(b"/", table="documents") == expected

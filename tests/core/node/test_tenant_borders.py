@@ -70,7 +70,7 @@ def test_size_splits_between_partitions_then_tenants_then_collections(sizes: dic
     histogram = SizeHistogram()
     for group, size in sizes.items():
         histogram.add(group + b"row", size)
-    assert histogram.middle(b"/", has_apps=True) == expected
+    assert histogram.middle(b"/", table="documents") == expected
 
 
 def test_splits_for_nodes_divide_no_partition() -> None:

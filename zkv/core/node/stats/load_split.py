@@ -15,7 +15,9 @@ from typing import Final
 
 from zkv.core.formats.app_borders import border_between_apps, outside_partitions
 from zkv.core.formats.apps import partition_of
+from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.node.stats.key_sampler import Sampled
+from zkv.core.node.stats.short_borders import shortened
 
 ENOUGH: Final = 40  # a smaller sample gives no split key
 BUSIER_MAX: Final = 0.75
@@ -69,16 +71,14 @@ def mostly_writes_tenants(sample: list[Sampled]) -> bool:
     return 2 * sum(written) > sum([one.work for one in some])
 
 
-def load_split_key(
-    sample: list[Sampled], unit_of: Callable[[bytes], bytes], burst: Work | None, *, has_apps: bool
-) -> bytes:
+def load_split_key(sample: list[Sampled], unit_of: Callable[[bytes], bytes], burst: Work | None, table: str) -> bytes:
     """Return a border that lowers the work in both halves of a sample in the order of time; b"": none does.
 
     `unit_of` returns the nearest possible border at or below a key. In an earlier `burst` of commits, the divided ones
     may cost no more than the half that a split can save. The best border divides no request, then lies between apps,
     and then leaves the least work. None lies inside a partition, even while its tenants are only read.
     """
-    middle = len(sample) // 2
+    middle, has_apps = len(sample) // 2, table == DOCUMENTS
     older, newer = Work(sample[:middle]), Work(sample[middle:])
     borders = {unit_of(key) for key in older.first_keys()}
     if has_apps:
@@ -90,4 +90,8 @@ def load_split_key(
         if share <= BUSIER_MAX and (burst is None or 2 * burst.divided(border) <= burst.total):
             divides = older.divided(border) + newer.divided(border) > 0
             choices.append((divides, border not in between_apps, share, border))
-    return min(choices)[3] if choices else b""
+    if not choices:
+        return b""
+    best = min(choices)[3]
+    below = [key for one in sample for key in (one.lowest, one.key, one.highest) if key < best]
+    return shortened(best, max(below), table)

@@ -11,7 +11,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from zkv.core.formats.documents import DOCUMENTS
 from zkv.core.formats.redis import is_divisible
 from zkv.core.node.stats.key_sampler import KeySample, KeySampler, Sampled
 from zkv.core.node.stats.load_split import ENOUGH, READ, TWO_PHASES, WRITE, Work, load_split_key
@@ -109,7 +108,7 @@ class RequestSampler:
             return 0, b""
         unit_of = partial(unit_start, delimiter=delimiter, cut=cut)
         burst = self._last_burst(shard, sample, unit_of)
-        return len(sample), load_split_key(sample, unit_of, burst, has_apps=table == DOCUMENTS)
+        return len(sample), load_split_key(sample, unit_of, burst, table)
 
     def _last_burst(self, shard: ShardId, sample: list[Sampled], unit_of: Callable[[bytes], bytes]) -> Work | None:
         """Remember a sample with many commits, so that the reads between two bursts of them do not divide them."""

@@ -70,7 +70,7 @@ class ShardStatsCollector:
             writes = self._asked.writes_among(shard, requests)
             asked = (requests, sampled, _rounded(info, by_load), writes, writes_tenants)
             if size >= 0:
-                by_size = _rounded(info, counts.spread().middle(delimiter, cut, has_apps=name == DOCUMENTS))
+                by_size = _rounded(info, counts.spread().middle(delimiter, cut, name))
                 found.append(ShardStats(shard, range_version, by_size, size, *asked))
             elif requests >= 0:
                 found.append(ShardStats(shard, range_version, b"", -1, *asked))

@@ -1,16 +1,16 @@
 """The distribution of the bytes of a shard over its keys, with at most 2 * MARKS_MAX keys."""
 
-from bisect import bisect_right
 from collections.abc import Callable
 from itertools import pairwise
 from typing import Final
 
 from zkv.core.formats.app_borders import border_between_apps, border_between_tenants
 from zkv.core.formats.apps import partition_of
+from zkv.core.formats.documents import DOCUMENTS
+from zkv.core.node.stats.short_borders import shortened
 from zkv.core.shardmap.key_groups import unit_start
 
 MARKS_MAX: Final = 64  # when thinned; twice as many before that
-SHORT_KEY_BYTES: Final = 16
 
 
 class SizeHistogram:
@@ -40,16 +40,16 @@ class SizeHistogram:
         if unmarked:
             self.add(rows[-1][0], unmarked)
 
-    def middle(self, delimiter: bytes = b"", cut: tuple[bytes, ...] = (), *, has_apps: bool = False) -> bytes:
+    def middle(self, delimiter: bytes = b"", cut: tuple[bytes, ...] = (), table: str = "") -> bytes:
         """The known key that is nearest to the middle of the bytes, `shortened`; b"" if there is none.
 
-        With a delimiter, the key is the beginning of a key group other than the first, or lies inside one of the key
-        groups in `cut`. With `has_apps`, it is a border between apps if one is near. It lies inside a partition
+        With a delimiter, the key lies between two key groups, or inside one of the key groups in `cut`.
+        In the table `documents`, it is a border between apps if one is near. It lies inside a partition
         only if that has all the bytes, and inside a tenant only if the partition has no other.
         """
-        arguments = (delimiter, cut, has_apps)
+        arguments, has_apps = (delimiter, cut, table), table == DOCUMENTS
         if self._middle is None or self._middle[0] != arguments:  # cached: most shards change rarely
-            middle = self._find_middle(delimiter, cut)
+            middle = self._find_middle(delimiter, cut, table)
             if has_apps and partition_of(middle):
                 middle = self._most_even(border_between_apps) or self._most_even(border_between_tenants) or middle
             elif has_apps and middle:
@@ -78,17 +78,16 @@ class SizeHistogram:
                 near.append((off, border))
         return min(near)[1] if near else middle
 
-    def _find_middle(self, delimiter: bytes, cut: tuple[bytes, ...]) -> bytes:
-        marks, before = sorted(self.marks), 0
+    def _find_middle(self, delimiter: bytes, cut: tuple[bytes, ...], table: str) -> bytes:
+        marks, previous, before = sorted(self.marks), b"", 0
         if delimiter and marks:
-            (_, before), *marks = _by_group(marks, delimiter, cut)
-        best, off, previous = b"", self.bytes, b""
+            (previous, before), *marks = _by_group(marks, delimiter, cut)
+        best, below, off = b"", b"", self.bytes
         for key, size in marks:
             if not best or abs(2 * before - self.bytes) < off:
-                is_free = not delimiter or any(key.startswith(one) and previous.startswith(one) for one in cut)
-                best, off = shortened(key, previous) if is_free else key, abs(2 * before - self.bytes)
+                best, below, off = key, previous, abs(2 * before - self.bytes)
             before, previous = before + size, key
-        return best
+        return shortened(best, below, table) if below else best
 
     def _thin(self) -> None:
         """Combine small neighbours. The key with more bytes is kept, so that few bytes move to another key."""
@@ -101,18 +100,6 @@ class SizeHistogram:
             else:
                 thinned.append((key, size))
         self.marks = thinned
-
-
-def shortened(key: bytes, previous: bytes) -> bytes:
-    """Return the key's shortest prefix above `previous` that has at least SHORT_KEY_BYTES bytes.
-
-    If `previous` is empty or that prefix ends in a zero byte, return the whole key. Split keys are shortened because
-    they take room in the shard map.
-    """
-    if len(key) <= SHORT_KEY_BYTES or not previous:
-        return key
-    length = SHORT_KEY_BYTES + bisect_right(range(SHORT_KEY_BYTES, len(key)), previous, key=lambda end: key[:end])
-    return key[:length] if key[length - 1] else key  # a zero byte may lead to the pieces of a large value
 
 
 def _by_group(marks: list[tuple[bytes, int]], delimiter: bytes, cut: tuple[bytes, ...]) -> list[tuple[bytes, int]]:

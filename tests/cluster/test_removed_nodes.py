@@ -27,6 +27,8 @@ def test_removed_node_exits_with_0_and_logs_no_problem(capsys) -> None:
         assert "was removed from the cluster" in cluster.log("node2")
         assert "ERROR" not in cluster.log("node2")
         assert "registration refused" not in cluster.log("node2")
+        wait_until(lambda: "refused a registration" in cluster.log("coordinator"), "the coordinator has logged")
+        assert "WARNING" not in cluster.log("coordinator")
         started = subprocess.run(cluster.command("node2"), capture_output=True, timeout=60, check=False)
         assert started.returncode == Exit.STORAGE  # this start is not planned
 

@@ -79,7 +79,8 @@ class Restarter:
                 break
             is_final = not exit_codes.may_restart(status)
             if self._until_killed and (is_final or -status in (signal.SIGKILL, signal.SIGTERM)):
-                log.warning("%s; it stays down until `zkv up start` starts it", outcome)
+                level = logging.WARNING if status else logging.INFO  # 0: it was stopped or removed on purpose
+                log.log(level, "%s; it stays down until `zkv up start` starts it", outcome)
                 return max(status, 0)
             if is_final:
                 advice = "fix the cause, then" if status else "it was stopped on purpose; to start it,"

@@ -172,6 +172,7 @@ class NodeRegistry:
                 f"node {register.node} was removed from the cluster; to join again it needs a new --data directory"
                 + ("" if current is None else ", and another id until all its replicas are rebuilt")
             )
+            return self._refuse(source, reason, is_planned=True)  # this is how a running node learns of its removal
         if reason is None and was_given_up(register, self._state.map):
             reason = f"the cluster was recovered without this data directory of node {register.node}: use an empty one"
         if reason is not None:
@@ -254,12 +255,13 @@ class NodeRegistry:
             return [(source, RegisteredAgain(shard_map.cluster, version, protocol))]
         return self._maps.send(source, lambda snapshot: Registered(snapshot.cluster, snapshot, protocol))
 
-    def _refuse(self, source: bytes, what: str) -> Replies:
+    def _refuse(self, source: bytes, what: str, *, is_planned: bool = False) -> Replies:
         now_ms = self._liveness.now_ms
         if now_ms - self._refusal_logged_ms.get(what, -REPEAT_REFUSAL_MS) >= REPEAT_REFUSAL_MS:
             kept = [(reported, at_ms) for reported, at_ms in self._refusal_logged_ms.items() if reported != what]
             self._refusal_logged_ms = dict([*kept[1 - TOLD_MAX :], (what, now_ms)])
-            self._log_lines = [*self._log_lines[1 - TOLD_MAX :], warning(f"refused a registration: {what}")]
+            line = f"refused a registration: {what}"
+            self._log_lines = [*self._log_lines[1 - TOLD_MAX :], line if is_planned else warning(line)]
         return [(source, RegisterRefused(what))]
 
     def _detect_lost_replicas(self, register: Register) -> None:

@@ -1,18 +1,22 @@
 """A schedule of a `per_tenant` task has one job for each tenant and tick (rule 104)."""
 
+from itertools import product
+
 import pytest
 
 from tests.core.apps.tasks.task_site import DONE, TaskSite
 from tests.core.apps.tasks.tenant_site import create, neighbours, ran
 from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.apps.tasks.inventory import stored_schedules
+from zkv.core.apps.tasks.of_tenants.ticks import Tick
 from zkv.core.apps.tasks.options import task_options
 from zkv.core.client import admin
 from zkv.core.client import operations as ops
-from zkv.core.client.steps import result_of
-from zkv.core.formats import apps
+from zkv.core.client.steps import Steps, result_of
+from zkv.core.formats import apps, tenants
 from zkv.core.formats.tasks import tick_in
 from zkv.core.protocol.quotas import WhenFull
+from zkv.errors import Unavailable
 
 EACH = task_options("bill", cron="* * * * * *", per_tenant=True)
 RARE = task_options("bill", cron="*/4 * * * * *", per_tenant=True)
@@ -45,6 +49,31 @@ def test_each_tenant_gets_one_job_although_workers_compete_and_are_killed(site: 
     create(site, "later")
     site.do(site.dispatcher(RARE).tick())
     assert site.claim(site.dispatcher(RARE)) == []
+
+
+@pytest.mark.rule(104)
+def test_the_ticks_of_a_partitions_outage_get_one_job(site: TaskSite, monkeypatch: pytest.MonkeyPatch) -> None:
+    late, others = neighbours(site, 3), neighbours(site, 1, of="other")
+    partition, serve = tenants.partition_of(site.name, late[0]), Tick._serve
+    assert partition != tenants.partition_of(site.name, others[0])
+
+    def serve_others(tick: Tick, name: str) -> Steps[None]:
+        if name == partition:
+            raise Unavailable("the partition has no leader")
+        yield from serve(tick, name)
+
+    site.do(site.dispatcher(RARE).tick())
+    ticks = []
+    with monkeypatch.context() as outage:
+        outage.setattr(Tick, "_serve", serve_others)
+        for _ in range(2):
+            await_tick(site)
+            ticks.append(site.wall_ms() // 4_000 * 4_000)
+            with pytest.raises(Unavailable):
+                site.do(site.dispatcher(RARE).tick())
+    site.do(site.dispatcher(RARE).tick())
+    jobs = [(job.record.tenant, tick_in(job.record.nonce)) for job in site.claim(site.dispatcher(RARE))]
+    assert sorted(jobs) == sorted([*product(others, ticks), *product(late, ticks[-1:])])
 
 
 def test_a_tenant_with_an_unfinished_job_skips_ticks(site: TaskSite) -> None:

@@ -9,6 +9,7 @@ import pytest
 import zkv
 from tests.worker.busy_app import fill_app
 from zkv.cli.main import run
+from zkv.core.formats.tasks import ID_PREFIX_DIGITS
 from zkv.testing import run_jobs
 
 pytestmark = pytest.mark.cluster
@@ -73,7 +74,7 @@ def test_jobs_are_managed_without_their_code(zkv_client: zkv.Client, capsys: pyt
     texts = ["a", "b" * 300, "c" * 1_200_000]
     ids = [invoice.using(delay_s=3_600 + len(text)).enqueue(text).id for text in texts]
     jobs = json.loads(queues("jobs --task invoice --state delayed --json"))
-    assert [job["arguments"] for job in jobs] == [{"text": texts[0]}, {"text": texts[1]}, None]
+    assert [job["arguments"] for job in jobs] == [{"text": text} for text in texts]
     assert "there are more" in queues("jobs tasks:default --limit 2")
     assert queues(f"run-now tasks:default {ids[0]}") == f"queued {ids[0]}\n"
     assert "no delayed job" in queues(f"run-now tasks:default {ids[0]}", 3)
@@ -103,13 +104,14 @@ def test_jobs_of_tenants_are_listed_and_changed(zkv_client: zkv.Client, capsys: 
     def ids_of(words: str) -> list[str]:
         return [job["id"] for job in json.JSONDecoder().raw_decode(queues(f"{words} --json"))[0]]
 
-    app, dead, delayed = zkv_client.app("shop"), [], []
+    app, dead, chosen = zkv_client.app("shop"), [], []
     mail = app.task(name="mail", per_tenant=True, max_attempts=1)(lambda: 1 / 0)
     for name, shown in ("a", "a"), ("b c", "b%20c"), ("gone", "gone"):
         app.tenants.create(name)
         with app.tenant(name):
             dead.append(f"{mail.enqueue().id}@{shown}")
-            delayed.append(f"{mail.using(id='x', delay_s=600).enqueue().id}@{shown}")
+            chosen.append(f"{mail.using(id='x', delay_s=600).enqueue().id}@{shown}")
+    delayed = [one[ID_PREFIX_DIGITS:] for one in chosen]
     run_jobs(app, raises=False)
     assert [(one["queue"], one["length"], one["dead"]) for one in json.loads(queues("--json"))] == [
         ("tasks:default", 3, 3)
@@ -124,7 +126,7 @@ def test_jobs_of_tenants_are_listed_and_changed(zkv_client: zkv.Client, capsys: 
     queues(f"cancel tasks:default {delayed[0].partition('@')[0]}", 3)
     queues(f"cancel tasks:default {delayed[0]} --tenant a", 2)
     assert ids_of(f"show tasks:default {dead[0].partition('@')[0]} --tenant a") == dead[:1]
-    assert queues(f"cancel tasks:default {delayed[0]}") == f"cancelled {delayed[0]}\n"
+    assert queues(f"cancel tasks:default {chosen[0]}") == f"cancelled {chosen[0]}\n"
     assert queues(f"requeue tasks:default {dead[1]}") == f"requeued {dead[1]}\n"
     assert "no delayed jobs of tenant 'a'" in queues("run-now tasks:default --all --yes --tenant a")
     assert f"discarded {dead[0]}\n" in queues("discard tasks:default --all --yes")

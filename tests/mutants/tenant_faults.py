@@ -69,6 +69,13 @@ FAULTS = (
         "a running job writes into the next tenant of the name",
         Edit("zkv/worker/app_program.py", "record.tenant, tenant_in(record.id))", "record.tenant)"),
     ),
+    _tested(
+        "running job has no prefix of its tenant",
+        "103",
+        "a payment service drops the charge of a second tenant",
+        Edit("zkv/worker/app_program.py", "call.id_prefix + without_tenant", "without_tenant"),
+        "tests/client/tenants/test_tasks.py",
+    ),
     _simulated(
         "tick ignores the progress of its partition",
         "104",

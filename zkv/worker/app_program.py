@@ -201,7 +201,7 @@ class _TaskAttempt(Attempt):
         task, record, options = self._task, self._job.record, self._task.options
         call = task.signature.decode(self._job.data)
         job = RunningJob(
-            without_tenant(record.id) if record.tenant else record.id,
+            call.id_prefix + without_tenant(record.id) if record.tenant else record.id,
             task.name,
             self._job.queue,
             record.attempts,

@@ -2,10 +2,13 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator
+from datetime import datetime
+from zoneinfo import ZoneInfo
 
 import pytest
 
 import zkv
+from zkv import limits
 from zkv.testing import run_jobs, run_jobs_async
 
 
@@ -41,6 +44,49 @@ def test_a_job_and_its_hooks_run_in_the_tenant_that_queued_it(app: zkv.App) -> N
         assert (app.job(job.id).result(timeout_s=0), notes.count_documents({})) == (4, 1)
 
 
+@pytest.mark.rule(103)
+def test_tenants_that_choose_one_id_get_different_idempotency_keys(app: zkv.App) -> None:
+    keys, jobs = {"a": [], "b": []}, {}
+
+    @app.task(per_tenant=True, unique="once", max_attempts=1)
+    def charge(cents: int) -> None:
+        keys[app.current_tenant()].append(zkv.current_job().id)
+        assert len(keys[app.current_tenant()]) == 2
+
+    for name in keys:
+        with app.tenant(name):
+            job, again = (charge.using(id="invoice-1").enqueue(5) for _ in range(2))
+            assert (again.is_new, again.id, charge.job("invoice-1").id) == (False, job.id, job.id)
+            assert [(one.id, one.arguments) for one in app.jobs()] == [(job.id, {"cents": 5})]
+            jobs[name] = job.id
+    assert (run_jobs(app, raises=False), app.jobs(all_tenants=True).requeue(), run_jobs(app)) == (2, 2, 2)
+    assert keys == {name: [job_id] * 2 for name, job_id in jobs.items()}
+    assert jobs["a"] != jobs["b"]
+    with app.tenant("a"):
+        for job_id in jobs["a"], jobs["a"][-32:]:  # logs show the second form
+            for handle in app.job(job_id), charge.job(job_id):
+                assert (handle.id, handle.status().state) == (job_id, "done")
+
+
+@pytest.mark.parametrize("per_tenant", [False, True])
+def test_a_list_has_the_arguments_of_each_job_and_no_notes(app: zkv.App, per_tenant: bool) -> None:
+    @app.task(per_tenant=per_tenant, unique="once")
+    def mail(text: str, at: datetime) -> None: ...
+
+    async def listed() -> list[zkv.ListedJob]:
+        jobs = [job async for job in app.aio.jobs(all_tenants=True)]
+        await app.aio.client.close()
+        return jobs
+
+    at, expected = datetime(2027, 1, 1, tzinfo=ZoneInfo("Europe/Oslo")), []
+    with app.tenant("a"):
+        for size in 1, limits.LISTED_ARGUMENTS_BYTES_MAX, limits.VALUE_BYTES_MAX:
+            job = mail.using(id=str(size)).enqueue("x" * size, at)
+            expected.append((job.id, "a" if per_tenant else None, {"text": "x" * size, "at": at.isoformat()}))
+    for jobs in app.jobs(all_tenants=True), asyncio.run(listed()):
+        assert [(job.id, job.tenant, job.arguments) for job in jobs] == expected
+
+
 def test_a_job_stores_nothing_after_its_tenant_was_replaced(app: zkv.App, caplog: pytest.LogCaptureFixture) -> None:
     shared = app.collection("shared")
 
@@ -56,7 +102,7 @@ def test_a_job_stores_nothing_after_its_tenant_was_replaced(app: zkv.App, caplog
         job = late.using(id="once").enqueue()
     with pytest.raises(zkv.NoSuchTenant):
         run_jobs(app)
-    assert f"job {job.id}@a of task late has failed" in caplog.text
+    assert f"job {job.id[-32:]}@a of task late has failed" in caplog.text
     assert (shared.count_documents({}), list(app.jobs(all_tenants=True)), run_jobs(app)) == (0, [], 0)
     for call in job.status, job.cancel, job.result:
         with pytest.raises(zkv.NoSuchTenant):

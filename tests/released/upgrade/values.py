@@ -33,6 +33,22 @@ class NotedValues(Subject):
         self._new(f"put_at_first_call('values{stage}'), patches.put(Patch(name='Ada'))")
         self._new(f"describe.using(id='zone{stage}').enqueue(EVE), give.using(id='{stage}').enqueue()")
         (self._use_new_forms if stage == 2 else self._use_old_forms)(stage)
+        self._keep_ids(stage)
+
+    def _keep_ids(self, stage: int) -> None:
+        """A tenant's job has one id in each worker that runs it, and both releases find it by the chosen one."""
+        old, new = (lambda text, of=of: of(f"in_tenant({text!r})") for of in (self._old, self._new))
+        if stage < 2:
+            self._waiting_id = new("charge.using(id='waits', delay_s=3_600).enqueue().id")
+        job_id = new(f"charge.using(id='{stage}').enqueue().id")
+        assert (len(job_id), new(f"charge.job('{stage}').id")) == (48 if stage == 2 else 32, job_id)
+        assert old(f"charge.using(id='{stage}').enqueue().is_new") == "False"
+        old("run_jobs(app, raises=False)")
+        if stage == 2:
+            assert "need a newer zkv" in old("charge.job('2').status().error")
+            new("charge.job('2').run_now(), charge.job('waits').run_now(), run_jobs(app)")
+            assert new("charge.job('waits').result(timeout_s=0)") == self._waiting_id
+        assert old(f"charge.job('{stage}').result(timeout_s=0)") == job_id
 
     def _share_results(self, stage: int) -> None:
         old, new = self._old, self._new

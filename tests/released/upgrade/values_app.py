@@ -36,6 +36,17 @@ def give() -> datetime:
     return EVE
 
 
+@app.task(name="charge", per_tenant=True)
+def charge() -> str:
+    return zkv.current_job().id
+
+
+def in_tenant(expression: str) -> object:
+    app.tenants.create("values")
+    with app.tenant("values"):
+        return eval(expression)
+
+
 @app.memoize(ttl_s=3_600)
 def opening(stage: int) -> tuple[datetime, str]:
     return EVE, zkv.__version__

@@ -8,7 +8,7 @@ from contextlib import nullcontext
 from itertools import islice, starmap
 from textwrap import indent
 from typing import Annotated, Any, Final
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 import typer
 
@@ -506,9 +506,9 @@ def _references(client: zkv.Client, rows: QueueRows, ids: list[str], tenant: str
             raise typer.BadParameter("with --tenant, write each ID without @TENANT")
         return [reference_of(one, tenant) for one in ids]
     for one in ids if isinstance(rows, TaskRows) else ():
-        job_id, _, written = one.partition("@")
+        written = one.partition("@")[2]
         name = unquote(written)
-        if name != written and (reference_of(job_id, name) != one or _is_tenant(client, rows, written)):
+        if name != written and (quote(name, safe="@") != written or _is_tenant(client, rows, written)):
             raise typer.BadParameter(f"{one!r} can mean the tenant {name!r} or {written!r}; write ID --tenant NAME")
     return ids
 

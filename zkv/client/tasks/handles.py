@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import cast
 
 from zkv.client.app_connections import AppConnection, AsyncAppConnection
+from zkv.client.finished_protocol import known_finished
 from zkv.client.queues.blocking import wall_ms
 from zkv.client.runners import run, run_async
 from zkv.client.shared_methods import twin_of
@@ -18,6 +19,8 @@ from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.client.durations import Duration
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.core.formats.tasks import id_prefix
+from zkv.core.protocol.new_forms import NOTED_VALUES
 from zkv.errors import Conflict, InvalidRequest, JobFailed, ResultGone, Timeout
 
 
@@ -40,15 +43,16 @@ class _Handle[R](ABC):
         self._task = task
         self._tenant = tenant or task.tenant()
         self._id = task.options.job_id(job_id)
-        self._chosen = None if self._id == job_id else job_id
+        self._chosen = None if task.options.has_job(job_id) else job_id
+        self._prefix = job_id.removesuffix(self._id) if self._chosen is None else self._prefix_of_chosen()
         self._is_new = is_new
         self._transaction = transaction
-        self._was_queued = self._id == job_id and not (is_new and transaction is not None)
+        self._was_queued = self._chosen is None and not (is_new and transaction is not None)
 
     @property
     def id(self) -> str:
         """The id by which `app.job` and `task.job` return this job in any process."""
-        return self._id
+        return self._prefix + self._id
 
     @property
     def is_new(self) -> bool:
@@ -56,7 +60,7 @@ class _Handle[R](ABC):
         return self._is_new
 
     def __repr__(self) -> str:
-        return f"<job {self._id} of task {self._task.name}>"
+        return f"<job {self.id} of task {self._task.name}>"
 
     @property
     def _open_transaction(self) -> TransactionBuffer | None:
@@ -65,6 +69,14 @@ class _Handle[R](ABC):
     @abstractmethod
     def _connection(self) -> AppConnection | AsyncAppConnection:
         """The connection that sends the handle's requests."""
+
+    def _prefix_of_chosen(self) -> str:
+        """The digits that `enqueue` would now put before a chosen id. A lookup ignores them."""
+        if self._tenant is None:
+            return ""
+        finished = known_finished(self._connection().ask)
+        is_allowed = finished is None or NOTED_VALUES.is_allowed(finished)
+        return id_prefix(self._task.app.name, self._tenant.name) if is_allowed else ""
 
     def _with_jobs[T](self, call: Callable[[TaskJobs], Steps[T]], *, only_reads: bool) -> Steps[T]:
         """Make a call on the task's jobs in the handle's tenant, and in the queue that has this job."""

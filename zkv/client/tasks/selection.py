@@ -13,7 +13,7 @@ from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.apps.tasks import pauses
 from zkv.core.apps.tasks.bulk import Action, change_all, states_for
 from zkv.core.apps.tasks.inventory import stored_queues
-from zkv.core.apps.tasks.listing import JobFilter, ListedJob, list_jobs
+from zkv.core.apps.tasks.listing import JobFilter, ListedJob, list_jobs, with_arguments
 from zkv.core.apps.tasks.of_tenants.whole_queue import parts_of
 from zkv.core.apps.tenants.tenant import KnownTenants
 from zkv.core.client.concurrent_steps import concurrently
@@ -75,7 +75,7 @@ class JobSelection(_Selection):
             cursor: str | None = ""
             while cursor is not None:
                 jobs, cursor = run(ask, list_jobs(rows, self._chosen, cursor))
-                yield from jobs
+                yield from filter(None, (run(ask, with_arguments(rows, job)) for job in jobs))
 
     def cancel(self, *, progress: JobProgress | None = None) -> int:
         """Cancel the jobs that are queued, held, delayed or retrying."""
@@ -104,8 +104,13 @@ class AsyncJobSelection(_Selection):
             cursor: str | None = ""
             while cursor is not None:
                 jobs, cursor = await run_async(ask, list_jobs(rows, self._chosen, cursor))
-                for job in jobs:
+                async for job in self._whole(rows, jobs):
                     yield job
+
+    async def _whole(self, rows: TaskRows, jobs: list[ListedJob]) -> AsyncIterator[ListedJob]:
+        for job in jobs:
+            if whole := await run_async(self._app.aio().ask, with_arguments(rows, job)):
+                yield whole
 
     async def cancel(self, *, progress: JobProgress | None = None) -> int:
         return await run_async(self._app.aio().ask, self._change("cancel", progress))

@@ -24,19 +24,19 @@ from zkv.core.client.codecs.types import needs_pydantic, require_new_pydantic
 from zkv.core.client.codecs.validation import reachable
 from zkv.core.client.codecs.value_codec import ValueCodec
 from zkv.core.formats import apps
+from zkv.core.formats.tasks import NOTES
 from zkv.errors import CodecError, InvalidRequest
 
 _VARIADIC: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
-# The notes of the arguments are stored as a further one. So a worker that knows no notes leaves the job to others.
-_NOTES: Final = "(notes that need a newer zkv)"
 
 
 class Call(NamedTuple):
-    """The arguments of a job, and the headers of the trace in which it was queued."""
+    """The arguments of a job, the headers of the trace in which it was queued, and the digits before its id."""
 
     args: tuple[Any, ...]
     kwargs: dict[str, Any]
     trace: dict[str, str]
+    id_prefix: str = ""
 
 
 class _StoredCall(msgspec.Struct, omit_defaults=True):
@@ -44,6 +44,7 @@ class _StoredCall(msgspec.Struct, omit_defaults=True):
     trace: dict[str, str] = {}
     unset: Unset = {}
     declared: dict[str, msgspec.Raw] = {}  # the `description` of each argument that is an object or an array
+    id_prefix: str = ""  # only beside NOTES, since a worker that ignores it would show the job under another id
 
 
 _DECODER: Final = msgspec.json.Decoder(_StoredCall)
@@ -147,15 +148,16 @@ class TaskSignature:
                 declared[name] = msgspec.Raw(description)
         unset = unset_fields({name: given.get(name) for name in self._with_models}) if self._with_models else {}
         old = msgspec.json.encode(_StoredCall(args, call.trace, unset, declared))
-        if not notes:
+        if not notes and not call.id_prefix:
             return old
-        args[_NOTES] = msgspec.Raw(msgspec.json.encode(notes))
-        return Noted.of(msgspec.json.encode(_StoredCall(args, call.trace, unset, declared)), refusal or old)
+        args[NOTES] = msgspec.Raw(msgspec.json.encode(notes))
+        new = msgspec.json.encode(_StoredCall(args, call.trace, unset, declared, call.id_prefix))
+        return Noted.of(new, refusal or old)
 
     def decode(self, data: bytes, *, checks_fields: bool = True) -> Call:
         """Return a stored call. The job of a schedule has no data. Raises CodecError and WouldDrop."""
         stored = _DECODER.decode(data or b"{}")
-        notes = _NOTES_DECODER.decode(stored.args.pop(_NOTES)) if _NOTES in stored.args else {}
+        notes = _NOTES_DECODER.decode(stored.args.pop(NOTES)) if NOTES in stored.args else {}
         if unknown := stored.args.keys() - self._parts.keys():
             if refused := unknown.difference(self._may_drop):
                 raise _would_drop(f"task {self._name} has no parameter", min(refused))
@@ -169,9 +171,9 @@ class TaskSignature:
         if stored.unset:
             mark_unset(values, stored.unset)
         if list(values) == self._positional:
-            return Call(tuple(values.values()), {}, stored.trace)
+            return Call(tuple(values.values()), {}, stored.trace, stored.id_prefix)
         bound = inspect.BoundArguments(self._signature, values)
-        return Call(bound.args, bound.kwargs, stored.trace)
+        return Call(bound.args, bound.kwargs, stored.trace, stored.id_prefix)
 
     def with_defaults(self, call: Call) -> Call:
         """Return the call with all of its arguments, and by position where that is possible."""

@@ -26,6 +26,7 @@ from zkv.core.client.codecs.noted_values import Noted, storable
 from zkv.core.client.durations import Duration, seconds
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
+from zkv.core.formats.tasks import id_prefix
 from zkv.errors import InvalidRequest
 
 
@@ -107,13 +108,15 @@ class TaskAttributes[**P, R]:
     def _enqueue(
         self, args: tuple[Any, ...], kwargs: dict[str, Any], connection: AppConnection | AsyncAppConnection
     ) -> Steps[Enqueued]:
-        task, choices, call = self._definition, self._choices, Call(args, kwargs, tracing.current_headers())
+        task, choices = self._definition, self._choices
         if choices.txn is None:
             refuse_plain_write(connection.ask)
         if choices.id is not None:
             task.require_meaning_of_id()
         tenant = choices.tenant or task.tenant()
         jobs = task.jobs if tenant is None else TenantJobs(task.jobs, tenant, connection.known_tenants)
+        prefix = "" if tenant is None or choices.id is None else id_prefix(task.app.name, tenant.name)
+        call = Call(args, kwargs, tracing.current_headers(), prefix)
         data = task.signature.encode(call)
         enqueue = partial(
             jobs.enqueue,
@@ -123,13 +126,18 @@ class TaskAttributes[**P, R]:
             delay_s=choices.delay_s,
             transaction=choices.buffer,
         )
-        return _enqueue_noted(enqueue, data, connection) if type(data) is Noted else enqueue(data)
+        return _enqueue_noted(enqueue, data, prefix, connection) if type(data) is Noted else enqueue(data)
 
 
 def _enqueue_noted(
-    enqueue: Callable[[bytes], Steps[Enqueued]], data: Noted, connection: AppConnection | AsyncAppConnection
+    enqueue: Callable[[bytes], Steps[Enqueued]],
+    data: Noted,
+    prefix: str,
+    connection: AppConnection | AsyncAppConnection,
 ) -> Steps[Enqueued]:
-    return (yield from enqueue((yield from storable(data, known_finished(connection.ask)))))
+    stored = yield from storable(data, known_finished(connection.ask))
+    job = yield from enqueue(stored)
+    return job._replace(id=prefix + job.id) if stored == data else job
 
 
 class Task[**P, R](TaskAttributes[P, R]):

@@ -32,6 +32,7 @@ job depends on the version of a row: only a running worker compares the one in t
 The jobs of `per_tenant` tasks are in the queues of the app's partitions, which have the same rows; see `tenants`.
 There, each ID and SUBQUEUE begins with the ID of its TENANT, which users do not see, and a TAG is that of `label_of`.
 So only `timed/` and `when/at/` mix the rows of tenants. The schedules are in the app's own queue of the same name.
+Tenants that choose the same id have the same ID after the TENANT, so programs see it with an `id_prefix`.
 
     cron-job/TENANT TAG  the ID of the tenant's last job of a schedule that waits for it
     ready/TENANT/VERSION a ready job
@@ -73,6 +74,9 @@ _UNIQUE_DIGITS: Final = 20  # at the beginning of an ID
 # The length of a SUBQUEUE, and also of an ID. For a tenant's job, the tenant's ID comes before these digits.
 SUBQUEUE_DIGITS: Final = TAG_DIGITS + 2 * DIGEST_BYTES
 PER_TENANT: Final = " (per tenant)"
+ID_PREFIX_DIGITS: Final = 16
+# The notes of a job's arguments are stored as a further one. So a worker that knows no notes leaves the job to others.
+NOTES: Final = "(notes that need a newer zkv)"
 NONCE_BYTES: Final = 8
 EXEMPT_ID: Final = "00000000"  # begins the ID of the one job that a schedule adds to a full table
 _TICK_MARK: Final = b"tic"
@@ -169,7 +173,7 @@ def tenant_in(name: str) -> str:
 
 
 def without_tenant(name: str) -> str:
-    """An ID as users see it, or a SUBQUEUE from its TAG on."""
+    """An ID without its TENANT or `id_prefix`, or a SUBQUEUE from its TAG on."""
     return name[-SUBQUEUE_DIGITS:]
 
 
@@ -196,6 +200,11 @@ def packed_tags(tags: list[str]) -> bytes | None:
 def job_id(unique: str, queue: str, tag: str) -> str:
     """The ID that begins as the hexadecimal digits `unique` do, for a job in this queue."""
     return unique[:_UNIQUE_DIGITS] + digest_of(queue)[_UNIQUE_DIGITS:] + tag
+
+
+def id_prefix(app: str, tenant: str) -> str:
+    """The digits before a tenant's chosen ID. The data of a job has them, so that each attempt shows the same id."""
+    return digest_of(f"{app}\0{tenant}")[:ID_PREFIX_DIGITS]
 
 
 def dated(date_ms: int, version: int, place: bytes, job: str) -> bytes:

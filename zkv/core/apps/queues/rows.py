@@ -91,7 +91,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True):
     @property
     def reference(self) -> str:
         """The job as logs and operators name it."""
-        return reference_of(without_tenant(self.id), self.tenant) if self.tenant else self.id
+        return reference_of(self.id, self.tenant)
 
     def ready_from(self, wall_ms: int) -> "Record":
         """Return the record of this job for a wait that begins at this time of day."""
@@ -309,8 +309,8 @@ class QueueRows:
 
 
 def reference_of(job_id: str, tenant: str | None) -> str:
-    """The id that users know, and for a job of a tenant "@" and its name as in a URL."""
-    return f"{job_id}@{quote(tenant, safe='@')}" if tenant else job_id
+    """The id that operators know, and for a job of a tenant "@" and its name as in a URL."""
+    return f"{without_tenant(job_id)}@{quote(tenant, safe='@')}" if tenant else job_id
 
 
 def unchanged(span: Span, rows: Sequence[ScanRow]) -> CheckRange:

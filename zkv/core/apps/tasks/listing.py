@@ -6,7 +6,6 @@ missed, but can appear twice.
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from typing import Any, Final, Literal, NamedTuple, get_args
 
 import msgspec
@@ -53,7 +52,7 @@ class ListedJob(NamedTuple):
     """A job that is unfinished, or a dead letter. A due job is "held" while its tenant or app holds its jobs.
 
     `due_at` is the time from which a waiting job can run, in seconds since 1970. `error` is that of the last attempt.
-    `arguments` has JSON values by the names of the parameters, or is None if they are too long for a list.
+    `arguments` has JSON values by the names of the parameters, or is None if they are damaged.
     """
 
     id: str
@@ -113,15 +112,24 @@ class TenantRow(NamedTuple):
 
 class _Call(msgspec.Struct):
     args: dict[str, Any] = {}
+    id_prefix: str = ""
 
 
 def list_jobs(rows: TaskRows, chosen: JobFilter, cursor: str | None = None, limit: int = 100) -> Steps[JobPage]:
-    """Read one page of up to `limit` jobs with their arguments."""
+    """Read one page of up to `limit` jobs. Long arguments are None, so that a page stays small."""
     found, cursor = yield from find_records(
         rows, chosen.task, chosen.states(), cursor, limit, tenant_id=chosen.tenant_id
     )
     jobs = yield from concurrently([_listed(rows, one) for one in found])
     return JobPage([job for job in jobs if job is not None], cursor)
+
+
+def with_arguments(rows: TaskRows, job: ListedJob) -> Steps[ListedJob | None]:
+    """Read the arguments that a page has left out, if any. Returns None if the job has ended meanwhile."""
+    if job.arguments is not None:
+        return job
+    body = yield from result_of(ops.get(rows.body_key(job._stored_id), table=rows.table))
+    return None if body is None else _with_call(job, rows.data_in(body))
 
 
 def find_records(
@@ -250,16 +258,26 @@ def _listed(rows: TaskRows, found: Found) -> Steps[ListedJob | None]:
         if body is None or (isinstance(body.value, bytes) and not body.value.startswith(record.nonce)):
             return None
         data = rows.data_in(body.value) if isinstance(body.value, bytes) else None
-    arguments = None
-    if data is not None and len(data) <= limits.LISTED_ARGUMENTS_BYTES_MAX:
-        with suppress(ValueError, RecursionError):
-            arguments = msgspec.json.decode(data or b"{}", type=_Call).args
     due_at = None if state in ("running", "dead") or record.ready_ms is None else record.ready_ms / 1_000
     error = record.note if state == "dead" else record.retry_error
-    job = ListedJob(record.id, record.task, rows.queue, state, record.attempts, due_at, error, arguments)
-    if not record.tenant:
+    job = ListedJob(record.id, record.task, rows.queue, state, record.attempts, due_at, error, None)
+    if record.tenant:
+        job = _of_record(job, record)
+    return job if data is None or len(data) > limits.LISTED_ARGUMENTS_BYTES_MAX else _with_call(job, data)
+
+
+def _with_call(job: ListedJob, data: bytes) -> ListedJob:
+    try:
+        call = msgspec.json.decode(data or b"{}", type=_Call)
+    except ValueError, RecursionError:
         return job
-    of_tenant = _ListedJobOfTenant(*job._replace(id=tasks.without_tenant(record.id)))
+    call.args.pop(tasks.NOTES, None)
+    whole = job._replace(arguments=call.args)
+    return _of_record(whole, job._record, call.id_prefix) if isinstance(job, _ListedJobOfTenant) else whole
+
+
+def _of_record(job: ListedJob, record: Record, id_prefix: str = "") -> ListedJob:
+    of_tenant = _ListedJobOfTenant(*job._replace(id=id_prefix + tasks.without_tenant(record.id)))
     of_tenant._record = record
     return of_tenant
 

@@ -15,6 +15,7 @@ from zkv.errors import InvalidRequest
 Unique = Literal["once", "waiting"]
 LEASE_S: Final = 30
 _JOB_ID: Final = re.compile(r"[0-9a-f]{32}")
+_TENANTS_JOB_ID: Final = re.compile(f"([0-9a-f]{{{tasks.ID_PREFIX_DIGITS}}})?{_JOB_ID.pattern}")
 _RATE: Final = re.compile(r"([1-9][0-9]{0,8})/([1-9][0-9]{0,3})?(s|min|m|h|d)")
 _UNITS_MS: Final = {"s": 1_000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
 
@@ -55,13 +56,16 @@ class TaskOptions(NamedTuple):
 
     def has_job(self, job_id: str) -> bool:
         """Whether this is the id of a job of this task."""
-        return isinstance(job_id, str) and job_id.endswith(self.tag) and _JOB_ID.fullmatch(job_id) is not None
+        form = _TENANTS_JOB_ID if self.per_tenant else _JOB_ID
+        return isinstance(job_id, str) and job_id.endswith(self.tag) and form.fullmatch(job_id) is not None
 
     def job_id(self, given: str) -> str:
-        """Return the id of the job that a caller means by a job's id, or by an id of its own choice."""
+        """Return the stored id of the job that a caller means by a job's id, or by an id of its own choice."""
         if not isinstance(given, str) or not given:
             raise InvalidRequest(f"job id must be a non-empty str, not {given!r}")
-        return given if self.has_job(given) else tasks.job_id(tasks.digest_of(given), self.queue, self.tag)
+        if self.has_job(given):
+            return tasks.without_tenant(given)
+        return tasks.job_id(tasks.digest_of(given), self.queue, self.tag)
 
 
 def task_options(  # noqa: PLR0913 - they are the options of the decorator

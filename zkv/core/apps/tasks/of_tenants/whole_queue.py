@@ -15,7 +15,7 @@ from zkv.core.client import operations as ops
 from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.scan import Scan
 from zkv.core.client.steps import Steps
-from zkv.core.formats import apps, tenants
+from zkv.core.formats import apps, tasks, tenants
 from zkv.errors import InvalidRequest
 
 _CURSOR: Final = re.compile(r"([0-9]{1,2})@(.*)", re.DOTALL)  # the number of a partition, and a cursor in it
@@ -63,7 +63,7 @@ def locate[R: QueueRows](rows: R, reference: str) -> Steps[tuple[R | TaskRows, s
     if not tenant or not isinstance(rows, TaskRows):
         return rows, reference
     part = part_of(rows, unquote(tenant))
-    return part, (yield from _id_of(rows.app, unquote(tenant))) + job_id
+    return part, (yield from _id_of(rows.app, unquote(tenant))) + tasks.without_tenant(job_id)
 
 
 def across[T](

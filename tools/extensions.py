@@ -82,7 +82,7 @@ _CALLED: Final = (
     "client/arguments.py",
     "client/documents/slow_query_log.py",  # it reads the frames of its callers
     "client/unawaited_writes.py",  # it makes methods
-    "client/documents/async_metering.py",  # inherits from a class that is not compiled
+    *("documents/async_metering.py", "documents/thread_metering.py"),  # they inherit from a class that is not compiled
     *("core/client/calls.py", "client/client.py", "client/documents/blocking.py"),  # they make methods
     "client/shared_methods.py",  # it makes methods
     "client/tracing.py",  # it reads the frames of its callers

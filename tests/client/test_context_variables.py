@@ -1,4 +1,4 @@
-"""A model's code sees the context variables of its own call, also while calls share a commit or a greenlet."""
+"""A model's code sees the variables and the thread of its own call, also while calls share a commit or a greenlet."""
 
 import asyncio
 import decimal
@@ -16,10 +16,28 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, model_va
 
 import zkv
 from tests.documents.store.shop import USERS, Shop
-from zkv.client.documents import blocking as documents
 from zkv.client.documents.blocking import Scope
+from zkv.client.documents.thread_metering import ThreadMeter
+from zkv.documents.meter import CURRENT
 
-ROLE = ContextVar("role", default="nobody")
+
+class Role:
+    """A context variable and a `threading.local`, which must agree. Tasks set only the first."""
+
+    def __init__(self) -> None:
+        self._variable, self._thread = ContextVar("role", default="nobody"), local()
+
+    def set(self, role: str, *, of_thread: bool = True) -> None:
+        self._variable.set(role)
+        if of_thread:
+            self._thread.role = role
+
+    def get(self) -> str:
+        role = self._variable.get()
+        return role if getattr(self._thread, "role", role) == role else "another thread's"
+
+
+ROLE, BLOCK = Role(), ThreadMeter.block
 ROLES = ["clerk", "manager", "manager", "clerk"] * 4
 Call = Callable[[Any, int], Any]  # gets a collection, and the number of its caller
 
@@ -64,7 +82,7 @@ def in_threads(orders: Any, call: Call, roles: list[str]) -> list[Any]:
 
 async def in_tasks(orders: Any, call: Call, roles: list[str]) -> list[Any]:
     async def one(number: int) -> Any:
-        ROLE.set(roles[number])
+        ROLE.set(roles[number], of_thread=False)
         return await call(orders, number)
 
     return await asyncio.gather(*map(one, range(len(roles))), return_exceptions=True)
@@ -76,6 +94,7 @@ class Callers:
     def __init__(self, is_async: bool) -> None:
         self.shop, self._is_async = Shop(), is_async
         self._thread, self._paused = local(), Semaphore(0)
+        self._blocked: dict[Semaphore, Any] = {}
         self.raw = self._database().users
 
     def __call__(self, call: Call, roles: list[str] = ROLES, model: Any = Order, **options: Any) -> list[Any]:
@@ -96,6 +115,15 @@ class Callers:
             self._paused.release()
             self._thread.turn.acquire()
 
+    def block(self, *_: object) -> bool:
+        """Pass the turn, but run what other callers ask of this thread meanwhile."""
+        turn, meter = self._thread.turn, CURRENT.get()
+        self._blocked[turn] = meter
+        self._paused.release()
+        while not turn.acquire(blocking=False):
+            BLOCK(meter, 60)
+        return True
+
     def _in_turns(self, calls: list[Any], roles: list[str]) -> list[Any]:
         def one(call: Any, role: str, turn: Semaphore) -> Any:
             self._thread.turn = turn
@@ -112,7 +140,10 @@ class Callers:
             results = pool.map(one, calls, roles, turns.copy())
             while turns:
                 for turn in turns.copy():
+                    meter = self._blocked.pop(turn, None)
                     turn.release()
+                    if meter is not None:
+                        meter.wake()
                     self._paused.acquire()
         return list(results)
 
@@ -137,7 +168,8 @@ def callers(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr("zkv.documents.limits.SLICE_S", 1_000)
     monkeypatch.setattr("zkv.documents.store.writing.shared_commits._PAUSES_MAX", 10_000)
     monkeypatch.setattr("zkv.client.runners.time", SimpleNamespace(sleep=callers.pass_turn))
-    monkeypatch.setattr(documents._ThreadMeter, "block", callers.pass_turn)
+    monkeypatch.setattr(ThreadMeter, "block", callers.block)
+    monkeypatch.setattr("zkv.client.documents.thread_metering._TAKEN_WITHIN_S", 1)
     return callers
 
 

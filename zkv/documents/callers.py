@@ -1,7 +1,8 @@
 """Runs code for another caller, with the context variables of that caller.
 
 An operation that commits for others also runs the validators and factories of their models. The meter stays that of the
-running operation, because only its runner can pause it.
+running operation, because only its runner can pause it. Nothing can lend a `threading.local` to another thread, so a
+caller with a thread of its own runs the code there, while it waits.
 """
 
 from collections.abc import Callable
@@ -19,9 +20,22 @@ def call_for[T](caller: Context, function: Callable[..., T], *arguments: Any) ->
     return caller.copy().run(_metered, CURRENT.get(), function, arguments)
 
 
+def call_by[T](caller: Context, function: Callable[..., T], *arguments: Any) -> T:
+    """Do what `call_for` does, in the caller's thread. Raises Conflict if that does not wait in `Meter.block`."""
+    running = CURRENT.get()
+    own = caller.get(CURRENT, running)
+    if own is running or not own.can_block:
+        return call_for(caller, function, *arguments)
+    try:
+        return own.run_in_own_thread(partial(caller.copy().run, function, *arguments))
+    finally:
+        running.has_asked_model |= own.has_asked_model
+        running.has_model_values |= own.has_model_values
+
+
 def for_this_caller[T](function: Callable[..., T]) -> Callable[..., T]:
-    """Return the function bound to the present variables, whoever calls it later."""
-    return partial(call_for, copy_context(), function)
+    """Return the function bound to the present variables and thread, whoever calls it later."""
+    return partial(call_by, copy_context(), function)
 
 
 def compare_by[T](variable: ContextVar[T], meaning: Callable[[T], object]) -> None:

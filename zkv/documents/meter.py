@@ -64,8 +64,16 @@ class Meter:
     def wake(self) -> None:
         """Let the operation continue if it waits in the step UNTIL_WOKEN. This base class does nothing."""
 
-    def block(self, most_s: float) -> None:
-        """With `can_block`, stop the thread until `wake`, which may have come earlier. This base class does nothing."""
+    def block(self, most_s: float) -> bool:
+        """With `can_block`, stop the thread until `wake`, which may have come earlier. False: the time has passed."""
+        return False
+
+    def run_in_own_thread[T](self, function: Callable[[], T]) -> T:
+        """Let the operation's thread call a function for another operation, within `block`, and return its result.
+
+        Raises Conflict if that thread does not wait there. This base class calls the function directly.
+        """
+        return function()
 
     def must_end(self) -> bool:
         """Whether the runner would refuse the next request of the operation, for example because of its time limit."""

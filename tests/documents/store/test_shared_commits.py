@@ -99,7 +99,7 @@ def test_a_generated_id_needs_no_second_bucket(fields: Any) -> None:
 
 def test_threads_share_a_commit(monkeypatch: pytest.MonkeyPatch) -> None:
     shop, lock, arrived, seen = placed(1), Lock(), Semaphore(0), set()
-    sizes, block = sent(shop), documents._ThreadMeter.block
+    sizes, block = sent(shop), documents.ThreadMeter.block
 
     def arrive() -> None:
         if CURRENT.get() not in seen:
@@ -113,7 +113,7 @@ def test_threads_share_a_commit(monkeypatch: pytest.MonkeyPatch) -> None:
             future.set_result(shop.memory.ask(request))
         return future
 
-    monkeypatch.setattr(documents._ThreadMeter, "block", lambda *given: (arrive(), block(*given)))
+    monkeypatch.setattr(documents.ThreadMeter, "block", lambda *given: (arrive(), block(*given)))
     with ThreadPoolExecutor(8) as pool, lock:  # no request ends until all threads have begun
         calls = []
         for steps in inserts(shop.client):

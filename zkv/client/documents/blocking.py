@@ -9,7 +9,6 @@ from contextlib import contextmanager, suppress
 from copy import copy
 from functools import partial, wraps
 from operator import attrgetter
-from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Concatenate, Final, NamedTuple, cast, get_args
 
 from bson import ObjectId
@@ -19,6 +18,7 @@ from zkv.client.documents.copies import new_copies
 from zkv.client.documents.declared_models import DeclaredModels
 from zkv.client.documents.searches import SearchResults, of_dicts, with_text
 from zkv.client.documents.slow_query_log import log_slow_query
+from zkv.client.documents.thread_metering import ThreadMeter
 from zkv.client.documents.watchers import Watcher, checked_timeout
 from zkv.client.queues.blocking import surroundings
 from zkv.client.runners import Ask
@@ -40,7 +40,7 @@ from zkv.core.formats.tenants import SEPARATOR
 from zkv.documents.callers import compare_by
 from zkv.documents.environment import Environment
 from zkv.documents.errors import LIMITS_OF_PYTHON, Code, DocumentError, refusal_for
-from zkv.documents.meter import CURRENT, Meter
+from zkv.documents.meter import CURRENT
 from zkv.documents.methods import (
     CollationSpec,
     CollectionMethods,
@@ -212,33 +212,12 @@ def require_kind(txn: object, kind: type) -> None:
         raise InvalidRequest(f"within needs a transaction of the same kind of client, not {type(txn).__name__}")
 
 
-class _ThreadMeter(Meter):
-    """Lets an operation wait for that of another thread."""
-
-    can_block = True
-
-    def wake(self) -> None:
-        """End the present or the next call of `block`."""
-        self._signals().put(None)
-
-    def block(self, most_s: float) -> None:
-        """Wait for `wake`, for at most this time."""
-        guards.check_may_wait()
-        with suppress(Empty):
-            self._signals().get(timeout=most_s)
-
-    def _signals(self) -> SimpleQueue[None]:
-        """Few operations wait, so the first thread that needs the queue creates it."""
-        signals: SimpleQueue[None] = vars(self).setdefault("signals", SimpleQueue())
-        return signals
-
-
 def run[T](ask: Ask, steps: Steps[T], timeout_s: Duration | None = None) -> T:
     """Run the steps of an operation on documents in this thread, and return its result.
 
     If the operation exceeds a limit of Python, such as the depth of recursion, this raises DocumentError.
     """
-    token = CURRENT.set(_ThreadMeter())
+    token = CURRENT.set(ThreadMeter())
     try:
         return runners.run(ask, steps, timeout_s)
     except LIMITS_OF_PYTHON as exceeded:

@@ -85,8 +85,11 @@ class PendingWrite:
         return self.is_taken
 
     def may_see_otherwise(self, searcher: "PendingWrite") -> bool:
-        """Whether that write's search has asked the model, which can answer otherwise with this write's variables."""
-        return searcher.meter.has_asked_model and not have_same_variables(self.variables, searcher.variables)
+        """Whether that write's search has asked the model, which can answer otherwise for this write's caller."""
+        if not searcher.meter.has_asked_model:
+            return False
+        has_other_thread = self.meter.can_block and self.meter is not searcher.meter
+        return has_other_thread or not have_same_variables(self.variables, searcher.variables)
 
     def answer(self) -> Answer | None:
         """Return the answer of the ended write, or raise its error. After None, the caller must run it as a query."""

@@ -5,8 +5,8 @@ Each change is a `PendingWrite`. Writes share a commit in two cases:
 - They are consecutive statements of one command, as from pymongo's `bulk_write`: see `WriteBatch`.
 - Several callers in this process name the same `_id`, or have queries of the same shape. Their writes form a queue,
   and the caller of the first write also commits the writes behind it. A write that computes for long leaves the queue,
-  so that it delays no other caller and runs under its own limits. Each write is computed with its own caller's context
-  variables.
+  so that it delays no other caller and runs under its own limits. The write of a model is computed with its own
+  caller's context variables and thread: see `callers`.
 
 With a placement, a write that is left alone can still join the writes of other documents: see `shared_commits`.
 
@@ -21,7 +21,7 @@ from itertools import takewhile
 from typing import Final
 
 from zkv.core.client.steps import Pause
-from zkv.documents.callers import call_for
+from zkv.documents.callers import call_by, call_for
 from zkv.documents.errors import FAILURES, LIMITS_OF_PYTHON, Changed, DocumentError, after_writes
 from zkv.documents.meter import CURRENT, NotBrief, can_pause, tick
 from zkv.documents.store.catalogue.catalogue import check
@@ -58,6 +58,7 @@ Documents = DocumentsById | FirstMatches | BatchDocuments
 Computed = tuple[list[Outcome], list[Change]]  # the outcomes of the first writes, and their changes
 _ROUND_TRIPS: Final = 30  # after so many, a waiting write also pauses: the others probably wait for a reservation
 _PAUSE_S: Final = 0.01
+_BLOCK_S: Final = 0.1  # a thread that has waited so long sends a request, which fails if the cluster is unavailable
 _UPSERTS_MAX: Final = 3  # after so many duplicates without a matching document, the duplicate is the answer
 
 
@@ -394,7 +395,7 @@ def _run_briefly(documents: Documents, write: PendingWrite, *, is_new_slice: boo
 def _run_for_other(documents: Documents, write: PendingWrite) -> Result | None:
     """Compute another caller's write. After an error that cannot be its outcome, that caller must compute it itself."""
     try:
-        return call_for(write.variables, documents.run, write)
+        return (call_by if write.form else call_for)(write.variables, documents.run, write)
     except Exception as error:  # the caller's model can raise any
         if not isinstance(error, DocumentError | NewMultikey | NotBrief):
             return None
@@ -455,10 +456,15 @@ def _interrupt(writes: Sequence[PendingWrite]) -> None:
 
 
 def _wait(state: StoreState, namespace: Namespace, write: PendingWrite, *, pauses: bool) -> Steps[None]:
-    """On an event loop, wait to be woken. A thread waits for one round trip, and with `pauses` it pauses first."""
+    """On an event loop, wait to be woken. So does the thread of a model, which computes its own write meanwhile.
+
+    Any other thread waits for one round trip, and with `pauses` it pauses first.
+    """
     try:
         if can_pause():
             yield requests.UNTIL_WOKEN
+            return
+        if write.form and write.meter.block(_BLOCK_S):
             return
         if pauses:
             yield Pause(_PAUSE_S)

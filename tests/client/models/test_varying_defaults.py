@@ -18,6 +18,7 @@ from pydantic import AfterValidator, BaseModel, Field, create_model, field_valid
 
 import zkv
 from tests.client.models.memory_database import holding, migrate
+from tests.documents.store.shop import Shop
 from zkv.client.documents.blocking import _run
 from zkv.client.migrations.collections import CollectionRun
 from zkv.client.migrations.declarations import DeclaredCollection
@@ -252,3 +253,68 @@ def test_backfill_by_none_skips_no_default_silently(condition: Any, subjects: li
     _run(tickets._scope, run.documents(lambda *_: None))
     assert [one.subject for one in tickets.find().sort("id")] == subjects
     assert [id for one in report.problems for id in one.examples] == skipped
+
+
+PAST = datetime(2001, 1, 1, tzinfo=UTC)
+
+
+def now() -> datetime:
+    return datetime.now(UTC).replace(microsecond=0)
+
+
+@pytest.mark.parametrize("indexes", [[], ["value"], [zkv.Index([("value", -1)])], [zkv.Index("value", sparse=True)]])
+@pytest.mark.parametrize(
+    ("kind", "factory", "bound"),
+    [
+        (datetime, now, PAST),
+        (datetime | None, now, PAST),
+        (date, date.today, PAST.date()),
+        (int, lambda: int(time()), 7),
+        (UUID, uuid4, UUID(int=7)),
+    ],
+)
+def test_range_misses_no_document_that_lacks_a_time_or_id(kind: Any, factory: Any, bound: Any, indexes: Any) -> None:
+    things = holding(create_model("Thing", id=int, value=(kind, Field(default_factory=factory))), {}, indexes=indexes)
+    for test in ({"$lt": bound}, {"$gte": bound}, {"$not": {"$lt": bound}}):
+        for call in (things.count_documents, things.delete_many):
+            with pytest.raises(zkv.DocumentError, match=r"can vary.*zkv migrate"):
+                call({"value": test})
+    before = {"value": {"$lt": bound}}
+    for filter in ({"value": bound}, {"value": {"$exists": True, "$lt": bound}}, before | {"id": 1}):
+        assert things.count_documents(filter) == 0
+    assert things.count_documents({"$or": [before, {"value": None}]}) == 1
+    migrate(things)
+    assert things.count_documents({"value": {"$gte": bound}}) == 1
+
+
+@pytest.mark.parametrize("indexes", [[], ["lines.at", "lines.by"]])
+def test_filter_does_not_rely_on_the_factory_of_a_nested_field(indexes: Any) -> None:
+    class Line(BaseModel):
+        size: int = 1
+        at: datetime = Field(default_factory=now)
+        by: str = Field(default_factory=user.get)
+        token: UUID = Field(default_factory=uuid4)
+
+    things, before = holding(create_model("Thing", lines=list[Line]), {"lines": [{}]}, indexes=indexes), {"$lt": PAST}
+    for filter in ({"lines.at": before}, {"lines": {"$elemMatch": {"at": before}}}, {"lines.by": "eve"}):
+        with pytest.raises(zkv.DocumentError, match=r"can vary.*zkv migrate"):
+            things.delete_many(filter)
+    assert [things.count_documents(one) for one in ({"lines.size": 1}, {"lines.token": uuid4()})] == [1, 0]
+    things.raw.update_one({}, {"$set": {"lines.0.at": "2000-01-01T00:00:00Z"}})
+    assert things.count_documents({"lines.at": before}) == 1
+
+
+@pytest.mark.parametrize("direction", [1, -1])
+def test_range_of_times_needs_no_further_request_for_their_factory(direction: int) -> None:
+    def requests(default: Any) -> int:
+        shop, sent = Shop(), []
+        model, index = create_model("Thing", value=(datetime, default)), zkv.Index([("value", direction)])
+        things = holding(model, {"value": PAST}, indexes=[index], shop=shop)
+        ask, shop.memory.ask = shop.memory.ask, lambda request: sent.append(request) or ask(request)
+        assert things.count_documents({"value": {"$lte": PAST}}) == 1
+        count = sum(len(getattr(one, "requests", [one])) for one in sent)
+        things.raw.insert_one({"value": "2000-01-01T00:00:00Z"})
+        assert things.count_documents({"value": {"$lte": PAST}}) == 2
+        return count
+
+    assert requests(Field(default_factory=now)) == requests(...)

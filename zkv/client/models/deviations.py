@@ -12,7 +12,7 @@ from bson import Binary, Decimal128, Int64, ObjectId
 
 from zkv.client.models.building import build
 from zkv.client.models.dict_keys import changed_keys
-from zkv.client.models.factories import is_doubtful, varies
+from zkv.client.models.factories import made_by, varies
 from zkv.client.models.form_checks import stored_types
 from zkv.client.models.kinds import conditions, reads_any_value
 from zkv.client.models.libraries import SAMPLES, schema_of
@@ -110,11 +110,17 @@ def values_of_factories(mapping: ModelMapping[Any], path: str) -> list[Any] | No
             constant = step._replace(field=step.field._replace(is_constant=True))
             values = _default_values(constant, steps, Values(mapping.times))
         else:  # a top-level field then counts as missing
-            values = [] if step is steps[0] and not (has_hooks(step.kind) or is_doubtful(step.field)) else None
+            values = [] if step is steps[0] and made_by(step.field) and not has_hooks(step.kind) else None
         if values is None:
             return None
         found += values
     return found
+
+
+def varying_part(mapping: ModelMapping[Any], path: str) -> list[str]:
+    """Return the names of a path up to its first nested field whose default can vary, or none."""
+    names, step = path.split("."), next((one for one in _follow(mapping, path)[1][1:] if varies(one.field)), None)
+    return names[: len(names) - len(step.rest)] if step else []
 
 
 class TextField(NamedTuple):
@@ -210,7 +216,7 @@ def _has_unreachable_models(shape: Shape, steps: Sequence[_Step]) -> bool:
 def _of_missing_field(base: Deviation, steps: Sequence[_Step], values: Values) -> Iterator[Deviation]:
     found = [_default_values(step, steps, values) for step in steps]
     if None in found:
-        yield base._replace(cause=Cause.COMPUTED)
+        yield base._replace(cause=Cause.COMPUTED, made=made_by(steps[0].field))
     if defaults := tuple(value for some in found for value in some or ()):
         yield base._replace(cause=Cause.DEFAULT, values=defaults)
 

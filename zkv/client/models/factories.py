@@ -21,6 +21,7 @@ from zoneinfo import ZoneInfo
 from zkv.client.models.building import STORED_AS_TEXT
 from zkv.client.models.shapes import Field, class_of, fields_in, has_fields, has_hooks, is_pydantic, is_url
 from zkv.core.client.codecs.object_state import parts_of
+from zkv.documents.store.catalogue.forms import Made
 
 _SCALARS: Final = (bool, int, float, str, bytes, type(None))
 _PURE: Final = (
@@ -28,7 +29,8 @@ _PURE: Final = (
     *(Decimal, UUID, date, datetime, time, timedelta, timezone, ZoneInfo, UTC),
     *(abs, isinstance, len, max, min, range, round, sorted, sum, TypeError, ValueError),
 )
-_GENERATES: Final = re.compile(r"uuid[1467]|ObjectId|token_(hex|urlsafe|bytes)|(utc)?now|today|time(_ns)?")
+_OF_IDS: Final = re.compile(r"uuid[1467]|ObjectId|token_(hex|urlsafe|bytes)")
+_OF_TIMES: Final = re.compile(r"(utc)?now|today|time(_ns)?")
 _METHODS: Final = frozenset(("get", "data", *(name for name in dir(str) if not name.startswith(("_", "format")))))
 
 
@@ -37,12 +39,16 @@ def varies(field: Field) -> bool:
     return not all(map(_is_steady, field.makers))
 
 
-def is_doubtful(field: Field) -> bool:
-    """Whether a factory can vary, but names no source of ids or times. So its value may be meant for all documents."""
+def made_by(field: Field) -> Made | None:
+    """Say whether a factory that can vary names a source of ids or times. Any other value may be meant for all."""
+    if not varies(field):
+        return None
     makers = [getattr(one, "func", one) for one in field.makers]
     names = [getattr(one, "__name__", "") for one in makers]
     names += [name for one in makers for name in getattr(getattr(one, "__code__", None), "co_names", ())]
-    return varies(field) and not any(map(_GENERATES.fullmatch, names))
+    if any(map(_OF_TIMES.fullmatch, names)):
+        return Made.DATE if field.shape.only in (date, datetime) else Made.TIME
+    return Made.ID if any(map(_OF_IDS.fullmatch, names)) else None
 
 
 def has_varying_default(value: Any) -> bool:

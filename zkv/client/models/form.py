@@ -15,8 +15,8 @@ from typing import Any, Final, NamedTuple, cast
 from bson import Binary, Decimal128, Int64, ObjectId
 
 from zkv.client.models.conversion import Conversion, ReadChanges
-from zkv.client.models.deviations import TextField, deviations, selector, text_field, values_of_factories
-from zkv.client.models.factories import is_doubtful, varies
+from zkv.client.models.deviations import TextField, deviations, selector, text_field, values_of_factories, varying_part
+from zkv.client.models.factories import made_by, varies
 from zkv.client.models.form_checks import FieldChecks, stored_types
 from zkv.client.models.kinds import fixed_texts
 from zkv.client.models.mapping import ModelMapping
@@ -32,6 +32,7 @@ from zkv.client.models.stored_tests import (
     stored_paths,
     tested_for_none,
     with_stored,
+    without_ranges,
     without_tests_for_none,
 )
 from zkv.client.models.undeclared import MOVED, OTHER_KIND, RESIZED, SAVED, Merge
@@ -45,6 +46,7 @@ from zkv.documents.store.caches.known_declarations import WantedGuard
 from zkv.documents.store.catalogue.forms import Cause, Deviation
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import Collection, TextReader
+from zkv.documents.store.planning.other_forms import tested_paths
 from zkv.documents.updates.update import Targets, Update
 from zkv.documents.values.order import NUMBER
 from zkv.errors import CodecError
@@ -248,7 +250,7 @@ class ModelLens(FieldChecks):
         mapping, self._form = form.mapping, form
         parts = [[name] for name in form.names] if paths is None else [path.split(".") for path in paths]
         super().__init__(mapping.values(), mapping.model, mapping.fields, parts, null_may_lack=null_may_lack)
-        self._doubtful = [one for one, _ in self.checks if is_doubtful(one)]
+        self._varying = [one for one, _ in self.checks if varies(one)]
         self._steps = frozenset() if paths is None else _steps_of(paths)
         constants = [one for one, _ in self.checks if one.is_constant and not one.has_derived_default]
         self._constants = frozenset(() if has_hooks(mapping.model) else [one.stored for one in constants])
@@ -272,20 +274,34 @@ class ModelLens(FieldChecks):
     def open_to_backfill(self, document: Document, shown: Document, names: Container[str]) -> frozenset[str]:
         """Select the missing fields with a factory that a test for None also finds.
 
-        These are the fields that cannot be None, because the test can then mean no more than a backfill.
+        These fields cannot be None, or get an id or a time, so the test can mean no more than a backfill.
         """
         named = [one for one in self._form.mapping.fields if one.stored in names and one.stored not in document]
         found = [one for one in named if self._is_from_factory(one, document) or shown.get(one.stored) in ([], {})]
         return frozenset(
             one.stored
             for one in found
-            if not (one.shape.allows_none or (shown.get(one.stored) == [] and one.shape.items.allows_none))
+            if made_by(one)
+            or not (one.shape.allows_none or (shown.get(one.stored) == [] and one.shape.items.allows_none))
         )
 
     def doubts(self, document: Document, apart_from: Container[str]) -> Document:
-        """Return what doubtful factories now give the missing fields at the paths."""
-        fields = [one for one in self._doubtful if one.stored not in apart_from and self._varies(one, document)]
+        """Return what factories that can vary now give the missing fields at the paths."""
+        fields = [one for one in self._varying if one.stored not in apart_from and self._varies(one, document)]
         return (fields and self._read(document, fields)) or {}
+
+    def without_nested_doubts(self, document: Document, shown: Document, paths: Iterable[str]) -> dict[str, Document]:
+        """For each path at which a nested factory that can vary has filled `shown`, return it without that value."""
+        mapping, found = self._form.mapping, {}
+        for path in paths:
+            if names := varying_part(mapping, path):
+                lacking = with_stored(mapping.values(of_read=True), document, shown, mapping.shape, names, keeps=True)
+                found |= {} if lacking == shown else {path: lacking}
+        with suppress(CodecError):
+            if found:
+                mapping.read(document)
+                return {}  # a validator has supplied the values
+        return found
 
     def shown_to_write(self, document: Document) -> Document:
         """Return what an update works on. It has no undeclared fields, and can repair an invalid document."""
@@ -344,6 +360,10 @@ class _FormFilter:
         return set(tested_for_none(self._spec))
 
     @cached_property
+    def _nested_paths(self) -> set[str]:
+        return {path for path in (*tested_paths(self._spec), *(filter_paths(self._spec) or ())) if "." in path}
+
+    @cached_property
     def _tests_stored(self) -> bool:
         return has_any(self._spec, OF_STORED)
 
@@ -352,9 +372,15 @@ class _FormFilter:
         return _steps_of(shown_paths(self._spec)) if self._tests_stored else None
 
     @cached_property
-    def _variants(self) -> dict[frozenset[str], Filter]:
-        """The filters for other documents, by the names of the fields that pass each test for None."""
-        return {} if self._tests_stored else {frozenset(): self._usual}
+    def _variants(self) -> dict[tuple[frozenset[str], frozenset[str]], Filter]:
+        return {} if self._tests_stored else {(frozenset(), frozenset()): self._usual}
+
+    def _variant(self, as_none: frozenset[str], in_ranges: frozenset[str] = frozenset()) -> Filter:
+        """Return the filter for a document in which some fields pass each test for None, and others each range."""
+        if (as_none, in_ranges) not in self._variants:
+            spec = without_ranges(without_tests_for_none(self._spec, as_none), in_ranges)
+            self._variants[as_none, in_ranges] = self._compile(split(spec) if self._tests_stored else spec)
+        return self._variants[as_none, in_ranges]
 
     def matches(self, document: Mapping[str, Any]) -> bool:
         if self._lens.passes((document,)):
@@ -378,13 +404,14 @@ class _FormFilter:
         shown = lens.shown(document, compared=self._compared)
         if self._tested_for_none:
             names = lens.open_to_backfill(document, shown, self._tested_for_none)
-        if names not in self._variants:
-            spec = without_tests_for_none(self._spec, names)
-            self._variants[names] = self._compile(split(spec) if self._tests_stored else spec)
-        filter, seen = self._variants[names], self._seen(document, shown)
+        filter, seen = self._variant(names), self._seen(document, shown)
         doubts = lens.doubts(document, names)
-        if doubts and filter.matches(seen) != filter.matches(self._seen(document, shown | doubts)):
-            what = f"the filter depends on `{min(doubts)}`, which a document lacks, and whose default factory can vary"
+        nested = lens.without_nested_doubts(document, shown, self._nested_paths)
+        if not (paths := frozenset((*doubts, *nested))):
+            return filter, seen
+        made, lacking = self._seen(document, shown | doubts), [self._seen(document, one) for one in nested.values()]
+        if len({self._variant(names, paths).matches(made), *map(filter.matches, (seen, made, *lacking))}) > 1:
+            what = f"the filter depends on `{min(paths)}`, which a document lacks, and whose default factory can vary"
             raise DocumentError(
                 f"{what}; run `zkv migrate` to store a value, or give it a plain default", Code.IllegalOperation
             )

@@ -1,7 +1,10 @@
 """Lets `$exists` and `$type` test what is stored, while the conditions beside them test what the model reads."""
 
+import re
 from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Any, Final
+
+from bson import Regex
 
 from zkv.client.models.alignment import aligned
 from zkv.client.models.shapes import Shape, fields_in
@@ -12,6 +15,7 @@ from zkv.documents.store.layout.bson_codec import Document
 
 LOGICAL: Final = frozenset(("$and", "$or", "$nor"))
 OF_STORED: Final = frozenset(("$exists", "$type"))
+_OF_RANGES: Final = frozenset(("$lt", "$lte", "$gt", "$gte", "$regex", "$options"))
 # No BSON name has a zero byte. Under these names, an object has its versions.
 _STORED: Final = "\0stored"
 _SHOWN: Final = "\0shown"
@@ -96,18 +100,18 @@ def _tested(condition: Any, path: list[str]) -> Iterator[list[str]]:
             yield from _tested(one, path if name.startswith("$") else path + name.split("."))
 
 
-def with_stored(values: Values, stored: Any, shown: Any, shape: Shape, path: Sequence[str]) -> Any:
-    """Return `shown` with the stored values at a path, which enters arrays."""
+def with_stored(values: Values, stored: Any, shown: Any, shape: Shape, path: Sequence[str], keeps: bool = False) -> Any:
+    """Return `shown` with the stored values at a path, which enters arrays. If it `keeps` them, only defaults go."""
     if not path or (isinstance(stored, list) and path[0].isdecimal()):
-        return stored
+        return shown if keeps and not path else stored
     if isinstance(stored, list) and isinstance(shown, list):
         items = aligned(values, stored, shown, shape).items
-        return [with_stored(values, items[at], one, shape.item(at), path) for at, one in enumerate(shown)]
+        return [with_stored(values, items[at], one, shape.item(at), path, keeps) for at, one in enumerate(shown)]
     if not isinstance(stored, dict) or not isinstance(shown, dict):
         return shown
     if path[0] in stored:
         inner = _shapes_in(values, shown, shape).get(path[0], shape.entries)
-        return shown | {path[0]: with_stored(values, stored[path[0]], shown.get(path[0]), inner, path[1:])}
+        return shown | {path[0]: with_stored(values, stored[path[0]], shown.get(path[0]), inner, path[1:], keeps)}
     return shown if path[1:] else {name: one for name, one in shown.items() if name != path[0]}
 
 
@@ -131,6 +135,25 @@ def without_tests_for_none(spec: Mapping[str, Any], paths: Container[str]) -> Do
         elif others := {name: one for name, one in _tests(condition).items() if not _asks_for_none(name, one)}:
             rest[path] = others
     return rest
+
+
+def without_ranges(spec: Mapping[str, Any], paths: Container[str], prefix: str = "") -> Document:
+    """Return the filter for a document that passes each range and pattern at these paths."""
+    rest = dict(spec)
+    for path, condition in spec.items():
+        if path in LOGICAL:
+            rest[path] = [without_ranges(one, paths, prefix) for one in condition]
+        elif prefix + path in paths:
+            rest[path] = _without_ranges(condition)
+        elif not path.startswith("$") and (of_item := _tests(condition).get("$elemMatch")):
+            rest[path] = {**condition, "$elemMatch": without_ranges(of_item, paths, f"{prefix}{path}.")}
+    return rest
+
+
+def _without_ranges(condition: Any) -> Document:
+    tests = {} if isinstance(condition, Regex | re.Pattern) else _tests(condition)
+    rest = {name: _without_ranges(one) if name == "$not" else one for name, one in tests.items()}
+    return {name: one for name, one in rest.items() if name not in _OF_RANGES} or {"$nin": []}
 
 
 def _tests(condition: Any) -> Mapping[str, Any]:

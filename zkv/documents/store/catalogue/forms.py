@@ -46,11 +46,20 @@ class Cause(Enum):
     KEY = 9  # the key of a dict can stand for another key; the paths of such dicts, at or above this path
 
 
+class Made(Enum):
+    """What the factory of a missing top-level field makes anew at each call. Only filters depend on such a value."""
+
+    ID = 1  # it equals no given value
+    TIME = 2  # as a number or a text
+    DATE = 3
+
+
 class Deviation(NamedTuple):
     """One way in which documents can differ from the caller's form at a path.
 
     - `has_nulls`: documents in the caller's form can have null as their index value.
     - `has_arrays`: the path leads through an array.
+    - `made`: for COMPUTED, if a factory makes ids or times.
     - `texts`: for a SPELLING, all stored texts by which the matches of one query deviate, if it has read them.
     """
 
@@ -59,6 +68,7 @@ class Deviation(NamedTuple):
     values: tuple[Any, ...] = ()
     has_nulls: bool = False
     has_arrays: bool = False
+    made: Made | None = None
     texts: tuple[str, ...] | None = None
 
 

@@ -28,6 +28,7 @@ from zkv.documents.store.catalogue.forms import (
     Cause,
     Deviation,
     Form,
+    Made,
 )
 from zkv.documents.store.indexes.guard_indexes import guard_index
 from zkv.documents.store.indexes.text import TERM
@@ -62,6 +63,7 @@ _NO_UUID_RANGES: Final = {
     for descending in (False, True)
 }
 _NULL_RANGES: Final = {descending: point(None).key_range(descending=descending) for descending in (False, True)}
+_Range = tuple[Deviation, bytes, bytes]  # the values of a guard
 
 
 class Guard(NamedTuple):
@@ -81,7 +83,7 @@ class Risks:
     - `lacking`: by a guard index that is not ready.
 
     `spec` is the filter of the plan. `ordered` has the paths whose order or distinct values the plan supplies.
-    `collation` is that of the query.
+    `collation` is that of the query. It needs no guards for the `settled` deviations.
     """
 
     def __init__(
@@ -92,7 +94,9 @@ class Risks:
         spec: Spec,
         ordered: Sequence[str],
         collation: Collation | None,
+        settled: Sequence[Deviation] = (),
     ) -> None:
+        self._settled = settled
         self.guards: list[Guard] = []
         self.assumed: list[Deviation] = []
         self.lacking: list[tuple[Deviation, Index]] = []
@@ -182,15 +186,29 @@ class Risks:
 
     def _add_field(self, index: Index | None, path: str, prefixes: list[bytes], *, descending: bool) -> None:
         """Add the risks of a field. `prefixes` has the values of the fields before it, if these are a few."""
+        ranges: list[_Range] = []
         for one in self._at(path):
             is_missing = one.cause in _OF_MISSING
             # An index has the same entry for None and a missing field, and a sparse one has none for the latter.
             is_hidden = is_missing and (one.has_nulls or (index is not None and index.is_sparse))
             if is_hidden or not prefixes or one.cause in _WITHOUT_OWN_RANGE or self._splits_ties(one):
                 self._add_guard_index(one)
-                continue
-            for low, high in self._key_ranges(one, descending):
-                self.guards += [Guard(one, index, prefix + low, prefix + high) for prefix in prefixes]
+            else:
+                ranges += [(one, low, high) for low, high in self._key_ranges(one, descending)]
+        for one, low, high in self._joined(ranges):
+            self.guards += [Guard(one, index, prefix + low, prefix + high) for prefix in prefixes]
+
+    def _joined(self, ranges: list[_Range]) -> list[_Range]:
+        """Let the guard of a missing date also read the types below dates, so that it costs no further request.
+
+        If it finds an entry, the next plan allows for the missing field, and has the guard of those types again.
+        """
+        if len(ranges) < 2 or ranges[0][0].made is not Made.DATE or ranges[0][0] in self._settled:
+            return ranges
+        (missing, low, high), (types, start, end), *rest = ranges
+        if types.cause is not Cause.TYPE or types.values[-1] > order.DATE:
+            return ranges
+        return [(missing, min(low, start), max(high, end)), *rest]
 
     def _add_paths(self, paths: Sequence[str]) -> None:
         for path in paths:
@@ -219,6 +237,9 @@ class Risks:
     def matters(self, deviation: Deviation) -> bool:
         """Whether documents with the deviation can make the plan wrong."""
         if deviation.cause is Cause.COMPUTED:
+            is_tested = deviation.made is not None and deviation.path in self._paths
+            if is_tested and not (deviation.made is Made.ID and _points(self._intervals(deviation.path))):
+                return True  # the filter refuses such a document if its result depends on the value
             found = values_of_missing(self._form, deviation)
             return found is None or (bool(found) and self._can_match(deviation._replace(values=tuple(found))))
         if deviation.cause is Cause.DEFAULT:

@@ -163,7 +163,8 @@ class FormMatches(Matches):
             ordered += [wanted] if isinstance(wanted, str) else [*wanted.paths, *dict(wanted.order)]
         if query.needs_only_ids:  # the model needs the whole document to read an id in another form
             ordered.append("_id")
-        risks = Risks(self._form, collection, plan, spec, ordered, query.collation)
+        settled = [*self._present, *self._absent]
+        risks = Risks(self._form, collection, plan, spec, ordered, query.collation, settled)
         if (
             risks.guards
             and plan.ids
@@ -188,7 +189,7 @@ class FormMatches(Matches):
                 plan = safe_from_rewrites(plan, self._present)
         if self._absent and self._search is not None:  # an entry can have a word that the caller does not see
             plan = plan._replace(is_exact=False)
-        if settled := [*self._present, *self._absent]:
+        if settled:
             risks.guards = [guard for guard in risks.guards if guard.deviation not in settled]
             risks.lacking = [one for one in risks.lacking if one[0] not in settled]
         self._risks[id(plan)] = risks

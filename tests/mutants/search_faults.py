@@ -3,7 +3,11 @@
 from tests.mutants.mutant import Edit, Mutant
 
 _STORE = "zkv/documents/store"
-_TESTS = ("tests/documents/store/test_search_entries.py", "tests/documents/store/test_ranked_text.py")
+_TESTS = (
+    "tests/documents/store/test_search_entries.py",
+    "tests/documents/store/test_ranked_text.py",
+    "tests/client/models/test_changed_text_index.py",
+)
 
 
 def _tested(name: str, breaks: str, edit: Edit) -> Mutant:
@@ -20,6 +24,11 @@ FAULTS = (
         "search uses its own words under an older index",
         "a search misses documents until the rebuild",
         Edit(f"{_STORE}/planning/text_plans.py", "has_own_words=has_own_words(index)", "has_own_words=True"),
+    ),
+    _tested(
+        "search reads an index that lacks a declared field",
+        "a search misses documents until the migration",
+        Edit(f"{_STORE}/planning/text_plans.py", " or _lacks_words(index, search.declared)", ""),
     ),
     _tested(
         "later page reorders the best matches of its own moment",

@@ -37,7 +37,8 @@ class IndexedMethods(CollectionMethods):
     """Keeps the declared indexes as a typed collection does. The other reads and writes call one of these methods."""
 
     def __init__(self, scope: Scope[Any], namespace: Namespace, indexes: DeclaredIndexes) -> None:
-        super().__init__(scope.store(), namespace, scope.types)
+        store = indexes.searching(scope.store(), namespace) if indexes.has_text else scope.store()
+        super().__init__(store, namespace, scope.types)
         self._upkeep = IndexUpkeep(scope, self._store, namespace, indexes, None)
 
     update = _write(CollectionMethods.update)

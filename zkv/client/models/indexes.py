@@ -15,10 +15,12 @@ from zkv.client.models.readings import readings_of
 from zkv.client.models.shapes import Refused, alias_target
 from zkv.documents.methods import IndexKeys, index_spec, sort_fields
 from zkv.documents.python_types import DEFAULT_TYPES, PythonTypes
+from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.awaited_ttls import DeclaredTtls
 from zkv.documents.store.indexes.declared import NO_LANGUAGE, NULLS_DISTINCT, READINGS, counts_nulls
+from zkv.documents.store.indexes.text import TEXT
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
-from zkv.documents.store.layout.collection import NOT_NULL, Collection
+from zkv.documents.store.layout.collection import NOT_NULL, Collection, Namespace
 from zkv.documents.text.fields import ALL_FIELDS
 from zkv.errors import CodecError, InvalidRequest
 
@@ -91,6 +93,15 @@ class DeclaredIndexes:
         has_ttl = any("expireAfterSeconds" in one.options for one in self._indexes)
         return DeclaredTtls(name, lambda: self.specs) if has_ttl else None
 
+    def searching(self, store: DocumentStore, namespace: Namespace) -> DocumentStore:
+        """Return a store whose searches follow the declared text index, even if another one is stored."""
+        return store.searching(namespace, lambda: (self._original or self)._text_options)
+
+    @cached_property
+    def _text_options(self) -> Mapping[str, Any]:
+        found = [TEXT.define(spec).options for spec in self.specs if "text" in spec["key"].values()]
+        return {name: options[name] for options in found for name in ("weights", "default_language")}
+
     def _begin(self) -> None:
         self.was_absent = False  # the collection, at the last read that has looked for it
         self.readable: Collection | Literal[False] = False
@@ -129,6 +140,11 @@ class DeclaredIndexes:
     def has_search(self) -> bool:
         """Whether there is an index of texts or locations."""
         return any(kind in ("text", "2d", "2dsphere") for spec in self.specs for kind in spec["key"].values())
+
+    @cached_property
+    def has_text(self) -> bool:
+        """Whether there is an index of texts. This does not need the model's annotations."""
+        return any("text" in sort_fields(one.keys).values() for one in self._indexes)
 
     def _spec(self, mapping: ModelMapping[Any], index: Index) -> Document:
         translation, options = Translation(mapping), dict(index.options)

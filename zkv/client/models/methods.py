@@ -163,6 +163,8 @@ class ModelMethods[M]:
         self._scope, self._admission, self._complete = scope, declared.admission, declared.complete
         self._gated = gated = scope._replace(client_store=partial(declared.admission.of_client, scope.client_store))
         self._store = gated.store() if scope.buffer is None else declared.admission.gated(scope.store())
+        if declared.indexes.has_text:
+            self._store = declared.indexes.searching(self._store, declared.namespace)
         self._namespace, self._mapping, self._form = declared.namespace, declared.mapping, declared.form
         self._duplicates, self._only_reads = declared.duplicates, declared.mapping.model in declared.beside.readers
         self._upkeep = IndexUpkeep(

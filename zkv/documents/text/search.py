@@ -45,6 +45,7 @@ class TextSearch(dict[str, Any]):
     has_own_words = False
     reorders = False
     line_parts: Sequence[str] = ()
+    declared: Mapping[str, Any] = {}  # the options that the caller has declared in place of those of the stored index
     index: object = None  # for which the planner has called `use`
 
     def __init__(self, operand: Mapping[str, Any]) -> None:

@@ -4,7 +4,7 @@ Invariant: all caches are hints. No result depends on their being current.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from zkv.core.client.transactions.hot_rows import HotRows
@@ -100,6 +100,7 @@ class StoreState(NamedTuple):
     given_time: TimeOfDay | None = None  # in place of that of the environment
     hides_expired: bool = False  # by `time`: see `expiry`
     awaited_ttls: Callable[[Collection], Sequence[Index]] | None = None  # declared, but not built yet
+    declared_text: Callable[[Namespace], Mapping[str, Any]] | None = None  # see `DocumentStore.searching`
     validates: bool | WriteCheck = True
     collation: Collation | None = None
     is_on_snapshot: bool = False

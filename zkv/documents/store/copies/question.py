@@ -26,6 +26,7 @@ from zkv.documents.store.copies.words import HasWord, InLine, of_text
 from zkv.documents.store.indexes.text import TEXT
 from zkv.documents.store.layout.collection import Collection
 from zkv.documents.store.planning.index_ranges import joined
+from zkv.documents.store.planning.text_plans import as_searched
 from zkv.documents.store.reading.query import Query
 from zkv.documents.store.sources.sources import KeyRange
 from zkv.documents.text.search import TextSearch
@@ -148,7 +149,7 @@ class Question:
         if search.adds_score:
             raise Declined("its pipeline uses the score of a search")
         index = next(one for one in self._collection.ready_indexes if one.kind == TEXT.name)
-        column = of_text(index, has_own_words=search.has_own_words)
+        column = of_text(as_searched(index, search), has_own_words=search.has_own_words)
         self.text, having = self.need(column), {one: HasWord(column.name, one) for one in search.clauses}
         self.clauses = list(map(having.__getitem__, search.clauses))
         self.compare(column.paths)

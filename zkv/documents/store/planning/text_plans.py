@@ -21,7 +21,7 @@ from zkv.documents.store.planning.plan import Plan
 from zkv.documents.store.sources.ranked_source import RankedScans
 from zkv.documents.store.sources.sources import KeyRange, Scan
 from zkv.documents.text.clauses import Clause
-from zkv.documents.text.fields import TextFields
+from zkv.documents.text.fields import ALL_FIELDS, TextFields
 from zkv.documents.text.scores import SCORE_FIELD, sorts_by_score, uses_score
 from zkv.documents.text.search import TextSearch, is_required, search_of
 from zkv.documents.values import encode_key
@@ -38,8 +38,8 @@ _SCORE_PREFIX: Final = b"\x01%b\0" % SCORE_FIELD.encode()  # of BSON: the type d
 def text_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collation: Collation | None) -> Plan | None:
     """Plan a query with `$text`, or return None for any other query. Raises DocumentError if no text index serves.
 
-    The plan scans all documents if a match need not satisfy `$text`, or if this process lacks the index's library
-    version. The call also tells the search which fields and weights the index has.
+    The plan scans all documents if a match need not satisfy `$text`, if this process lacks the index's library version,
+    or if the index lacks words that the caller has declared. The call also tells the search its fields and weights.
     """
     search = search_of(spec)
     if search is None:
@@ -53,7 +53,7 @@ def text_plan(collection: Collection, spec: Spec, sort: Spec, hint: Hint, collat
     by_bytes = spec if collation is None else without_strings(spec)
     if not has_all(index, by_bytes):
         raise DocumentError("the query does not imply the partialFilterExpression of the text index", _NO_PLAN)
-    if not is_required(spec) or not is_readable(index):
+    if not is_required(spec) or not is_readable(index) or _lacks_words(index, search.declared):
         return Plan()
     if not search.clauses:
         return _NOTHING
@@ -68,9 +68,22 @@ def bind_search(collection: Collection, search: TextSearch) -> Index | None:
     if index is None or index.options.get("hidden"):
         return None
     if search.index is not index:
-        search.use(TextFields(index.options), has_own_words=has_own_words(index))
+        search.use(TextFields(as_searched(index, search).options), has_own_words=has_own_words(index))
         search.index = index
     return index
+
+
+def as_searched(index: Index, search: TextSearch) -> Index:
+    """Return a text index as the caller of the search has declared it. Two releases can share one stored index."""
+    return index._replace(options={**index.options, **search.declared}) if search.declared else index
+
+
+def _lacks_words(index: Index, declared: Spec) -> bool:
+    if not declared:
+        return False
+    weights = index.options["weights"]
+    has_fields = ALL_FIELDS in weights or weights.keys() >= declared["weights"].keys()
+    return not has_fields or declared["default_language"] != index.options["default_language"]
 
 
 def serves_any_filter(index: Index) -> bool:
@@ -112,6 +125,7 @@ def _ranked_plan(
 
     required = [clause for clause in clauses if clause.is_required]
     plan, has_exact_words = Plan(scans=(scan_of(required[:1] or clauses),)), all(map(has_exact_entries, clauses))
+    has_exact_words = has_exact_words and as_searched(index, search) == index  # else entries have other scores
     uses = _other_indexes(collection, others) if others else []
     filters = tuple([Scan(use.by, use.ranges, test=use.test) for use in uses])
     if sorts_by_score(sort) and has_exact_words and (required or len(clauses) <= _UNITED_MAX):

@@ -63,6 +63,8 @@ class PlanChoice:
             query = query._replace(filter=with_search(query.filter))
             self._filter = None if is_valid else query.compile_filter()
             self._search = search_of(query.filter)
+            if self._search is not None and state.declared_text is not None:
+                self._search.declared = state.declared_text(namespace)
         self.plan: Plan | None = None
         self._state = state
         self._namespace = namespace

@@ -218,13 +218,13 @@ def test_warning_names_the_documents_that_a_smaller_model_does_not_replace(app: 
 
 
 @pytest.mark.parametrize(("times", "count"), [("naive", 1), ("utc", 0)])
-def test_warning_names_an_undeclared_ttl_index_on_a_naive_field(app: zkv.App, times: Any, count: int) -> None:
+def test_problem_names_an_undeclared_ttl_index_on_a_naive_field(app: zkv.App, times: Any, count: int) -> None:
     store(app, {"at": datetime(2200, 1, 1, tzinfo=UTC)})
     logins = app.collection("things", Login, times=times)
     for path in ("at", "unknown"):
         logins.raw.create_index(path, expireAfterSeconds=60)
-    warnings = [one.what for one in app.migrate(check=True).warnings]
-    assert warnings == ["the TTL index at_1 would take a naive time for UTC"] * count
+    problems = [one.what for one in app.migrate(check=True).problems]
+    assert problems == ["the TTL index at_1 would take a naive time for UTC"] * count
 
 
 def test_warning_names_the_expired_documents_of_each_tenant_that_nothing_deletes(app: zkv.App) -> None:

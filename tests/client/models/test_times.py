@@ -106,6 +106,21 @@ def test_clock_of_the_cluster_sets_and_expires_no_naive_time() -> None:
     assert "booked_1" in visits.raw.index_information()
 
 
+def test_undeclared_ttl_index_takes_no_naive_time() -> None:
+    shop = Shop()
+    logins = database(shop).collection("logins", Login, times="naive")
+    logins.insert_one(Login(LOCAL))
+    database(shop).logins.create_index("at", expireAfterSeconds=3600)
+    later = LOCAL.replace(year=2200)
+    for write in (lambda: logins.insert_one(Login(later)), lambda: logins.update_one({}, {"$set": {"at": later}})):
+        with pytest.raises(zkv.DocumentError, match=r"naive time for UTC.*drop_index"):
+            write()
+    assert logins.replace_one({}, Login(LOCAL)).matched_count == 1
+    database(shop).collection("logins", Login, times="utc").insert_one(Login(later.replace(tzinfo=UTC)))
+    database(shop).logins.drop_index("at_1")
+    logins.insert_one(Login(later))
+
+
 @pytest.mark.parametrize(("stored_s", "declared_s"), [(10**9, 3600), (3600, 10**9), (3600, None), (None, 3600)])
 def test_changed_expiry_blocks_inserts_and_the_shorter_one_counts(stored_s: int | None, declared_s: int | None) -> None:
     shop = Shop()

@@ -10,7 +10,7 @@ from zkv.client.migrations.declarations import DeclaredCollection
 from zkv.client.migrations.forms import in_form, models_of
 from zkv.client.migrations.lost_rules import ReleaseComparison, Weakened, ended_rules
 from zkv.client.migrations.records import RecordsRun
-from zkv.client.migrations.refusals import RefusedCalls
+from zkv.client.migrations.refusals import RefusedCalls, naive_expiries
 from zkv.client.migrations.report import MigrationFinding, MigrationReport, Progress, count_in
 from zkv.client.migrations.stored_names import with_own_names
 from zkv.client.models.conversion import ReadChange, ReadChanges
@@ -183,6 +183,8 @@ class CollectionRun:
     def _release_comparison(self, *, prune: bool) -> Steps[ReleaseComparison]:
         with suppress(DocumentError):  # `indexes` reports it
             before, after = yield from self._indexes.before_and_after(prune=prune and self._declared.declares_indexes)
+            if self._report.is_check:
+                self._report.problems += naive_expiries(self._name, self._models, after)
             return ReleaseComparison(self._name, before, after, self._forms)
         return ReleaseComparison(self._name, (), (), ())
 

@@ -4,16 +4,14 @@ A check cannot see the program's calls. So what concerns each call of a model is
 """
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from typing import Any, Final
 
 from zkv.client.migrations.declarations import DeclaredCollection
 from zkv.client.migrations.forms import models_of, reads
 from zkv.client.migrations.report import MigrationFinding
 from zkv.client.models.methods import Declaration
+from zkv.client.models.naive_expiry import naive_expiry
 from zkv.client.models.neighbours import conflict_of
-from zkv.client.models.queries import Translation
-from zkv.client.models.shapes import Refused
 from zkv.client.models.undeclared import OTHER_KIND, unsavable_fields
 from zkv.documents.store.catalogue.expiry import Expiry
 from zkv.documents.store.layout.bson_codec import Document
@@ -43,17 +41,12 @@ def refused_declaration(name: str, declared: DeclaredCollection) -> MigrationFin
     return MigrationFinding("failed", name, what, detail=conflict) if conflict else None
 
 
-def _naive_expiries(model: Declaration[Any], ttl_indexes: Sequence[Index]) -> dict[str, str]:
-    """Name, with the advice, the TTL indexes on a naive field. Only those that the model declares are refused."""
-    found = {}
-    for index in ttl_indexes:
-        with suppress(Refused):  # the model lacks the field
-            _, shape = Translation(model.mapping).path(index.fields[0][0])
-            try:
-                model.mapping.values().require_zone(shape, f"the TTL index {index.name}")
-            except Refused as error:
-                found[str(error)] = error.advice
-    return found
+def naive_expiries(name: str, models: Sequence[Declaration[Any]], indexes: Sequence[Index]) -> list[MigrationFinding]:
+    """Return a problem for each TTL index that refuses the inserts of a model, because its times are naive."""
+    found = {
+        str(error): error.advice for one in models for index in indexes if (error := naive_expiry(one.mapping, index))
+    }
+    return [MigrationFinding("failed", name, what, detail=advice) for what, advice in found.items()]
 
 
 class RefusedCalls:
@@ -62,7 +55,6 @@ class RefusedCalls:
     def __init__(self, collection: Collection, models: Sequence[Declaration[Any]], now_ms: int) -> None:
         self._name, self._models = collection.namespace.collection, models
         self._expiry = Expiry(collection, now_ms - _DELETED_WITHIN_MS)
-        self._naive = {one: _naive_expiries(one, self._expiry.indexes) for one in models}
         # That a base model replaces no document with a tag is the meaning of the declared `tag`.
         self._foreign = {one: one.form.foreign_names() - {one.mapping.tag} for one in models}
 
@@ -87,7 +79,6 @@ class RefusedCalls:
         found = {"reads miss documents that have expired": _READ_RAW} if self._expiry.has(document) else {}
         for model in models_of(self._models, document):
             name = model.mapping.model.__name__
-            found |= self._naive[model]
             if foreign := self._foreign[model].intersection(document):
                 found[f"`replace_one` through {name} is refused for a document with `{min(foreign)}`"] = OTHER_KIND
             for kind, field in unsavable_fields(model.mapping.values(), document, model.mapping.fields):

@@ -16,6 +16,7 @@ from zkv.client.models.form import ModelForm
 from zkv.client.models.index_upkeep import IndexUpkeep
 from zkv.client.models.indexes import DeclaredIndexes, Indexes
 from zkv.client.models.mapping import ModelMapping
+from zkv.client.models.naive_expiry import NaiveExpiries
 from zkv.client.models.neighbours import conflict_of, foreign_names, readers_among
 from zkv.client.models.pipeline_results import ModelPipeline
 from zkv.client.models.queries import Translation
@@ -78,7 +79,7 @@ class Declaration[M]:
         self.records = ModelRecords(self.mapping)
         self.admission = Admission(self.records, namespace)
         self.form = ModelForm(self.mapping, self._foreign_names)
-        self.duplicates = TextDuplicates(self.form)
+        self.duplicates, self.expiries = TextDuplicates(self.form), NaiveExpiries(self.mapping)
         self.in_database = lru_cache(TENANTS_KEPT)(self._copy_for)  # returns it for the database of a tenant
         self.indexes = DeclaredIndexes(str(namespace), self.mapping, indexes)
         self.complete: list[object] = []  # recent sets of indexes that lack no usual guard index; tenants share it
@@ -167,6 +168,7 @@ class ModelMethods[M]:
             self._store = declared.indexes.searching(self._store, declared.namespace)
         self._namespace, self._mapping, self._form = declared.namespace, declared.mapping, declared.form
         self._duplicates, self._only_reads = declared.duplicates, declared.mapping.model in declared.beside.readers
+        self._expiries = declared.expiries
         self._upkeep = IndexUpkeep(
             gated, self._store, declared.namespace, declared.indexes, self._form, declared.records
         )
@@ -404,6 +406,7 @@ class ModelMethods[M]:
         if after is None:
             return []
         self._upkeep.check(collection, before, after)
+        self._expiries.check(collection, before, after)
         if not is_insert:
             self._mapping.check_update(before, after)
         return self._duplicates.searches(collection, before, after)

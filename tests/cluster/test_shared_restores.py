@@ -156,7 +156,7 @@ def test_restore_that_is_killed_at_half_repeats_at_most_a_tenth(cluster, client,
     assert command(cluster, *words) == 0
     after = entries(client, table)
     assert {key: entry.value for key, entry in after.items()} == ROWS
-    assert 0 < sum(after[key].version != entry.version for key, entry in before.items()) <= len(ROWS) / 10
+    assert bool(options) <= sum(after[key].version != entry.version for key, entry in before.items()) <= len(ROWS) / 10
     assert staged_names(client) == []
 
 

@@ -37,6 +37,15 @@ FAULTS = (
         why="the simulated restore meets no locks or caches",
     ),
     Mutant(
+        "conditional block replaces a row",
+        "94",
+        "a restore without --replace overwrites a client's write",
+        (Edit("zkv/core/shard/shard_rows.py", "if len(stored) < len(keys) else keys", ""),),
+        tests=("tests/core/node/test_restored_blocks.py",),
+        seeds=0,
+        why="no client writes beside the simulated restore",
+    ),
+    Mutant(
         "invalid block enters the log",
         "16, 94",
         "replicas get a block that they cannot apply",

@@ -103,7 +103,7 @@ FAULTS = (
         "restore drops a declined block",
         "94",
         "a restored table lacks rows",
-        Edit("zkv/backup/row_writer.py", "self._send(table, ordinary_puts(table, block), position)", "pass"),
+        Edit("zkv/backup/row_writer.py", "self._send(table, puts, request.rows, position)", "pass"),
         ("tests/backup/test_row_writer.py",),
     ),
     _fault(

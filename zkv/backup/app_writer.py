@@ -165,11 +165,12 @@ class AppWriter:
                     documents.run(self._client.ask, pauses.pause(rows))
                     documents.run(self._client.ask, pauses.open_to_tenants(rows))
 
-    def restore_placements(self) -> None:
-        """Replace the records that say which collections are per tenant."""
+    def restore_placements(self, *, replace: bool) -> None:
+        """Write the records that say which collections are per tenant. With `replace`, delete all others."""
         for app in self._saved:
             records = upkeep.app_key(app.name)
-            self._client.delete_range(start=records + b"\0", end=after_prefix(records), table=apps.TABLE)
+            if replace:
+                self._client.delete_range(start=records + b"\0", end=after_prefix(records), table=apps.TABLE)
             for key, value in app.placements.items():
                 self._client.put(key, value, table=apps.TABLE)
 

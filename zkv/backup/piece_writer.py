@@ -10,6 +10,7 @@ A restore writes in four steps, each only after all rows of the one before are a
 
 import math
 import time
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -35,6 +36,7 @@ class Written(Struct, array_like=True):
     `rows` counts all rows of the pieces, and `ended` those whose TTL had ended. `second` has the rows of step 2 by
     table. `results` has the digests of the cached results that were written into a serving table. `samples` has, by
     table, the written row that lasts longest: the time until which it surely exists, and its key.
+    `left_out` is that of RowWriter.
     """
 
     rows: int = 0
@@ -44,6 +46,7 @@ class Written(Struct, array_like=True):
     catalogue: list[ArchivedRow] = field(default_factory=list)
     results: set[bytes] = field(default_factory=set)
     samples: dict[str, tuple[float, bytes]] = field(default_factory=dict)
+    left_out: dict[str, int] = field(default_factory=dict)
 
     def merge(self, other: "Written") -> None:
         """Add what remains of other pieces."""
@@ -52,6 +55,7 @@ class Written(Struct, array_like=True):
         self.has_late |= other.has_late
         self.results |= other.results
         self.catalogue += other.catalogue
+        self.left_out = Counter(self.left_out) + Counter(other.left_out)
         for table, rows in other.second.items():
             self.hold(table, rows)
 

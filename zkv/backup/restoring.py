@@ -1,6 +1,7 @@
 """A restore in its steps: check the whole backup, compare it with the cluster, and only then write."""
 
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
@@ -53,6 +54,7 @@ from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.documents.store.operations.collection_restores import SavedCatalogue, SavedCollection
 from zkv.documents.store.operations.restored_ids import reserve_ids
 from zkv.documents.store.operations.restores import (
+    Namesakes,
     SavedRow,
     databases_in,
     restore_catalogue,
@@ -170,6 +172,7 @@ class Restore:
 
     `replaced` names the tables, apps, tenants and collections that will lose their rows. `skipped` names the tables
     whose saved quotas will not be set. Without an `ageing`, each row gets the TTL that the backup has.
+    After `write`, `left_out` (see RowWriter) and `namesakes` say where clients have written meanwhile.
 
     With `shared`, several processes can write, and the restore continues an interrupted one with the same arguments.
     """
@@ -185,6 +188,8 @@ class Restore:
         shared: Shared | None = None,
     ) -> None:
         self.ageing = ageing or Ageing()
+        self.left_out: Counter[str] = Counter()
+        self.namesakes = Namesakes([], [])
         self._client, self._checked, self._timeout_s, self._replace = client, checked, timeout_s, replace
         shard_map = client.shard_map()
         obstacles.require_finished(shard_map, checked.header)
@@ -363,6 +368,7 @@ class Restore:
         self._has_written = True
         writer.staged_names = {} if self._staged is None else self._staged.names
         writer.whole_tables = {table.name for table in self._checked.tables.values()}
+        writer.guarded_tables = set() if self._replace else writer.whole_tables
         self._pause(writer, self._checked.pauses)
         with self._collections.temporary(), self._tenants.loading():
             last = self._write_before_catalogue(archive, writer, report)
@@ -380,7 +386,8 @@ class Restore:
         rows += self._write_apps(archive, writer, results=False)
         if not writer.stops:
             self._complete()
-        return rows + self._tenants.job_rows - self.ageing.ended
+        self.left_out = writer.left_out + Counter(self._written.left_out)
+        return rows + self._tenants.job_rows - self.ageing.ended - self.left_out.total()
 
     def _write_before_catalogue(self, archive: Archive, writer: RowWriter, report: Report) -> list[SavedRow]:
         """Run the first three steps of `piece_writer`, and return the rows of the last one."""
@@ -418,6 +425,7 @@ class Restore:
         if not apps or writer.stops:
             return 0
         place, table = next(one for one in enumerate(self._checked.header.tables) if one[1].name == DOCUMENTS)
+        writer.guarded_tables = set() if self._replace else {*writer.guarded_tables, DOCUMENTS}
         for app in () if results else apps:
             self._pause(writer, app.pauses)
             self._queues.start_clocks(DOCUMENTS, app.clocks)
@@ -440,14 +448,14 @@ class Restore:
         shared = {name.database for name in self._checked.collections}
         databases = shared | apps | {tenant.app for tenant in self._checked.tenants}
         if self._staged is None:
-            documents.run(self._client.ask, restore_catalogue(catalogue, documents.environment))
+            self.namesakes = documents.run(self._client.ask, restore_catalogue(catalogue, documents.environment))
             if self._checked.ids:
                 self._client.delete(RESTORE_MARK, table=DOCUMENTS)
             databases |= databases_in(catalogue)
         else:
             self._staged.switch([quota.name for quota in self._quotas])
         try:
-            self._apps.restore_placements()
+            self._apps.restore_placements(replace=self._replace)
             self._collections.finish(replace=self._replace)
             self._apps.create_views()
             self._apps.pause_jobs()

@@ -4,9 +4,10 @@ Requests in flight can take effect in any order. So the pages of a Redis key are
 rows are acknowledged: a gateway's sweeper deletes pages to which no stored row refers (rule 66).
 """
 
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 from zkv import limits
 from zkv.backup.block_compression import compress
@@ -14,14 +15,28 @@ from zkv.backup.format import ArchivedRow, LargePart
 from zkv.client.callback_client import CallbackClient
 from zkv.core.client import operations as ops
 from zkv.core.client.block_writes import BlockRequest, RestoredRow, block_requests, ordinary_puts
+from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.request import Request
+from zkv.core.formats.documents import DOCUMENTS
+from zkv.core.formats.queues import DELIMITER
 from zkv.core.formats.redis import is_redis_database, redis_pages_of
-from zkv.errors import ZkvError
+from zkv.core.formats.tables import layout_of
+from zkv.core.shard.large_values.messages import LargeValue, StoredValue
+from zkv.errors import ConditionFailed, ZkvError
 from zkv.ids import ClientId
 
 _OUTSTANDING: Final = 16  # requests of up to 1,000 rows; their size bounds the memory
 _PIECES_AFTER_DECLINE: Final = 16  # go as ordinary puts, so that few rows are sent twice
+
+
+class _LargeRow(NamedTuple):
+    key: bytes
+    value: StoredValue
+    ttl_ms: int
+
+
+_Rows = Sequence[RestoredRow | _LargeRow]
 
 
 class RowWriter:
@@ -30,12 +45,17 @@ class RowWriter:
     `failure` is the first error of a request. After an error or an interruption, `stops` tells the caller to pass no
     more rows. The rows of a table in `staged_names` go to its staged table. Sorted rows of `whole_tables` are sent as
     blocks.
+
+    In `guarded_tables`, a row is stored only if its key has none, so that it replaces no write of a client (rule 94).
+    `left_out` counts by table the saved rows whose keys had another value, apart from zkv's own bookkeeping.
     """
 
     def __init__(self, driver: CallbackClient, is_interrupted: Callable[[], bool]) -> None:
         self.failure: ZkvError | None = None
         self.staged_names: Mapping[str, str] = {}
         self.whole_tables: Collection[str] = ()
+        self.guarded_tables: Collection[str] = ()
+        self.left_out: Counter[str] = Counter()
         self._pieces_without_blocks = 0
         self._driver = driver
         self._is_interrupted = is_interrupted
@@ -86,13 +106,13 @@ class RowWriter:
     def _write(self, table: str, rows: Sequence[ArchivedRow]) -> None:
         if not rows:
             return
-        name = self.staged_names.get(table, table)
+        name, if_absent = self.staged_names.get(table, table), table in self.guarded_tables
         blocks: list[BlockRequest] = []
         if self._pieces_without_blocks:
             self._pieces_without_blocks -= 1
         elif table in self.whole_tables:
-            blocks = block_requests(self._driver.known_map, name, rows, compress)
-        self._submit(name, blocks or ordinary_puts(name, rows), len(rows))
+            blocks = block_requests(self._driver.known_map, name, rows, compress, if_absent=if_absent)
+        self._submit(name, blocks or ordinary_puts(name, rows, if_absent=if_absent), rows)
 
     def write_part(self, table: str, part: LargePart) -> None:
         """Upload a part of a large value.
@@ -109,7 +129,8 @@ class RowWriter:
                 self._has_new_metadata = True
             elif is_redis_database(table) and not self._await_metadata():
                 return
-            self._submit(name, [ops.put(row.key, value, table=name, ttl_s=row.ttl_ms / 1_000 or None)], 1)
+            large = _LargeRow(row.key, value, row.ttl_ms)
+            self._submit(name, [_put(name, large, 0 if table in self.guarded_tables else None)], [large])
 
     def keep_up(self) -> None:
         """Let the client send pending requests and read the replies that have arrived, without waiting.
@@ -127,30 +148,61 @@ class RowWriter:
             raise self.failure
         del self._ids[:-1]
 
-    def _submit(self, table: str, requests: Sequence[Request[object]], rows: int) -> None:
+    def _submit(self, table: str, requests: Sequence[Request[object]], rows: _Rows) -> None:
         """Send the requests of one piece together, as soon as the session's window has room for all its rows."""
-        while self._unanswered and not self._has_room(rows) and not self.stops:
+        while self._unanswered and not self._has_room(len(rows)) and not self.stops:
             self._driver.turn()
         if self.stops:
             return
-        self._send(table, requests, self._sent_rows)
-        self._sent_rows += rows
+        self._send(table, requests, rows, self._sent_rows)
+        self._sent_rows += len(rows)
         self._driver.turn(most_ms=0)
 
-    def _send(self, table: str, requests: Sequence[Request[object]], position: int) -> None:
+    def _send(self, table: str, requests: Sequence[Request[object]], rows: _Rows, position: int) -> None:
         for request in requests:
             self._unanswered.append(position)
-            rows = request.rows if isinstance(request, BlockRequest) else ()
-            self._driver.submit(request, partial(self._done, position, table, rows))
+            self._driver.submit(request, partial(self._done, position, table, request, rows))
 
     def _has_room(self, rows: int) -> bool:
         is_within_window = self._sent_rows + rows - min(self._unanswered) <= limits.WINDOW_SEQUENCES
         return is_within_window and len(self._unanswered) < _OUTSTANDING
 
-    def _done(self, position: int, table: str, block: Sequence[RestoredRow], result: object) -> None:
+    def _done(self, position: int, table: str, request: Request[object], rows: _Rows, result: object) -> None:
         self._unanswered.remove(position)
-        if isinstance(result, ZkvError) and self.failure is None:
-            self.failure = result
-        elif block and result is False:
+        if result is False and isinstance(request, BlockRequest):
             self._pieces_without_blocks = _PIECES_AFTER_DECLINE
-            self._send(table, ordinary_puts(table, block), position)
+            puts = ordinary_puts(table, request.rows, if_absent=table in self.guarded_tables)
+            self._send(table, puts, request.rows, position)
+        elif isinstance(result, ZkvError):
+            results = result.results or {rows[0].key: result}
+            versions = {key: one.version for key, one in results.items() if isinstance(one, ConditionFailed)}
+            if errors := [one for key, one in results.items() if isinstance(one, ZkvError) and key not in versions]:
+                self.failure = self.failure or errors[0]
+                return
+            self._unanswered.append(position)
+            compare = partial(self._compare, position, table, [row for row in rows if row.key in versions], versions)
+            self._driver.submit(with_headers(ops.mget(versions, table=table)), compare)
+
+    def _compare(
+        self, position: int, table: str, rows: _Rows, versions: Mapping[bytes, int | None], found: Any
+    ) -> None:
+        """Count the rows that were not stored, unless an earlier attempt has. The marker of a Redis watch gives way."""
+        self._unanswered.remove(position)
+        if isinstance(found, ZkvError):
+            self.failure = self.failure or found
+            return
+        layout = layout_of(table, DELIMITER)
+        for row in rows:
+            present = found[row.key]
+            if isinstance(present, bytes) and layout.is_marker(row.key, present):
+                self._send(table, [_put(table, row, versions[row.key] or 0)], [row], position)
+            elif table != DOCUMENTS and _outline(present) != _outline(row.value):
+                self.left_out[table] += not (isinstance(present, bytes) and layout.is_bookkeeping(row.key, present))
+
+
+def _put(table: str, row: RestoredRow | _LargeRow, if_version: int | None) -> Request[object]:
+    return ops.put(row.key, row.value, table=table, if_version=if_version, ttl_s=row.ttl_ms / 1_000 or None)
+
+
+def _outline(value: StoredValue | None) -> object:
+    return (value.size, value.first) if isinstance(value, LargeValue) else value

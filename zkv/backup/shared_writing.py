@@ -1,6 +1,7 @@
 """Writes the shares of a large backup or point, and skips those that the journal has (rule 122)."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from copy import copy
 from functools import partial
@@ -67,7 +68,9 @@ class SharedWriting:
 
         shared, writer = self._shared, self._writer
         clients = shared.connect, shared.connect_driver
-        setup = partial(_connected, *clients, self._journal.turn, self._load, writer.staged_names)
+        setup = partial(
+            _connected, *clients, self._journal.turn, self._load, writer.staged_names, writer.guarded_tables
+        )
         missing = [number for number in numbers if number not in recorded]
         shared.sharing.run(missing, partial(_write_share, step), done, (self._load, writer), setup)
 
@@ -79,13 +82,14 @@ def _connected(
     turn: Turn | None,
     load: Load,
     staged_names: Mapping[str, str],
+    guarded_tables: Collection[str],
 ) -> Iterator[tuple[Load, RowWriter]]:
     with connect() as client, connect_driver() as driver:
         driver.ready()
         writer = RowWriter(driver, bool)
         if turn is not None:
             turn.join(client, writer)
-        writer.staged_names = staged_names
+        writer.staged_names, writer.guarded_tables = staged_names, guarded_tables
         writer.whole_tables = {table.name for table in load.tables.values()}
         yield load, writer
 
@@ -93,7 +97,8 @@ def _connected(
 def _write_share(step: str, number: int, shares: Shares, state: tuple[Load, RowWriter]) -> Written:
     """Write the rows of one step. It returns only if all of them are acknowledged, and so durable."""
     load, writer = state
-    written, ageing = Written(), copy(load.ageing)
+    written, ageing, left_out = Written(), copy(load.ageing), writer.left_out
+    writer.left_out = written.left_out = Counter()
     pieces = PieceWriter(writer, load.queues, ageing, written)
     names = {shares.header.tables[place].name for place in load.tables}
     for piece in shares.skim(number, lambda table: table.name in names):
@@ -106,5 +111,6 @@ def _write_share(step: str, number: int, shares: Shares, state: tuple[Load, RowW
     writer.finish()
     if writer.stops:
         raise KeyboardInterrupt
+    writer.left_out = left_out
     written.ended = ageing.ended - load.ageing.ended
     return written

@@ -170,7 +170,7 @@ def test_a_range_must_have_one_owner(nodes: AppNodes, prefix: bytes) -> None:
         atomic.DeleteOnward(OWN + b"/d1", -1, len(OWN) - 1),
         atomic.RaiseVersion(JOB, 2**62),
         atomic.RaiseClock(JOB, 1),
-        atomic.PutBlock(JOB, pack_block([JOB], [b""]), 1),
+        *[kind(JOB, pack_block([JOB], [b""]), 1) for kind in (atomic.PutBlock, atomic.PutNewBlock)],
     ],
     ids=lambda operation: repr(operation.key),
 )

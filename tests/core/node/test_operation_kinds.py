@@ -4,6 +4,7 @@ import pytest
 
 from tests.core.node.quotas import Limited
 from tests.core.node.requests import results
+from zkv.core.protocol.new_forms import NEW_BLOCKS
 from zkv.core.protocol.quotas import WhenFull
 from zkv.core.shard import atomic_batch as a
 from zkv.core.shard.blocks import pack_block
@@ -40,7 +41,7 @@ def example(kind: type, version: int) -> a.AtomicOperation:
         a.PutPiece(NEW, 1, 0, VALUE),
         a.EndUpload(NEW, 1),
         a.PutLarge(TEMPORARY, HEADER),
-        a.PutBlock(NEW, pack_block([NEW], [VALUE]), 1),
+        *[block(NEW, pack_block([NEW], [VALUE]), 1) for block in a.BLOCKS],
     ]
     return {type(one): one for one in examples}[kind]
 
@@ -50,6 +51,7 @@ def test_a_full_table_refuses_exactly_the_kinds_that_add_data(kind: type) -> Non
     trio = Limited(100, WhenFull.REFUSE, "redis-0", b"/")
     (version,) = results(trio.write(Put(OLD, bytes(200))))
     trio.settled_keys()
+    trio.machines[trio.leader()].node.follower.map.finished = NEW_BLOCKS.since
     assert trio.is_refused(example(kind, version)) == (kind in a.kinds_with(a.Trait.GROWS))
     assert trio.settled_keys() in ([OLD], [])
 

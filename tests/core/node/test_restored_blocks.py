@@ -7,7 +7,7 @@ from runpy import run_path
 from types import SimpleNamespace
 
 import pytest
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from tests.core.node.requests import results
 from tests.core.node.shard_clocks import batch
@@ -16,11 +16,11 @@ from tests.core.shard.shards import ALICE, Shard
 from zkv import limits
 from zkv.core.access.rules import Right
 from zkv.core.node.grants.changed_keys import changed_by_groups
-from zkv.core.protocol.new_forms import COMPRESSED_BLOCKS
+from zkv.core.protocol.new_forms import NEW_BLOCKS
 from zkv.core.protocol.required_rights import right_for
 from zkv.core.raft.messages import EntryKind
 from zkv.core.shard import records
-from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckVersion, PutBlock, block_bytes
+from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, CheckVersion, PutBlock, PutNewBlock, block_bytes
 from zkv.core.shard.block_puts import DamagedBlock, with_valid_blocks
 from zkv.core.shard.blocks import pack_block
 from zkv.core.shard.commands import Failed, Put
@@ -87,7 +87,7 @@ def test_leader_declines_invalid_blocks() -> None:
 
 
 @pytest.mark.rule(28)
-@pytest.mark.parametrize("finished", [0, COMPRESSED_BLOCKS.since])
+@pytest.mark.parametrize("finished", [0, NEW_BLOCKS.since])
 def test_compressed_block_is_stored_only_after_the_upgrade(finished: int) -> None:
     trio, value = Trio(), bytes(100_000)
     put = block(b"a", b"b", value=value, compress=zlib.compress)
@@ -122,6 +122,27 @@ def test_key_of_a_hash_table_needs_its_own_slot(key: bytes, kind: type) -> None:
 
 def apply(shard: Shard, one: AtomicBatch):
     return shard.entry(EntryKind.BATCH, records.encode([AtomicGroup(9, 1, 3, 1_000, ALICE, 1, -1, False, (one,))]))[0]
+
+
+@pytest.mark.parametrize(
+    ("present", "is_stored"),
+    [([], True), ([b"b"], True), ([b"b", b"bb"], True), ([b"c"], False), ([b"b", b"bb", b"c"], False)],
+)
+def test_conditional_block_replaces_no_row(present: list[bytes], is_stored: bool) -> None:
+    shard = Shard(Partitioner.RANGE)
+    for place, key in enumerate(present):
+        apply(shard, AtomicBatch(1 + place, (Put(key, b"newer"),)))
+    apply(shard, AtomicBatch(10, (PutNewBlock(*astuple(block(b"a", b"c"))),)))
+    rows = {key: unpack_row_with_ttl(row)[0].value for key, row in shard.machine.rows.in_range({}, b"", b"")}
+    assert rows == dict.fromkeys([b"a", b"c"] * is_stored, b"value") | dict.fromkeys(present, b"newer")
+
+
+@pytest.mark.rule(28)
+@pytest.mark.parametrize("is_finished", [False, True])
+def test_conditional_block_waits_for_the_upgrade(is_finished: bool) -> None:
+    group, machine = batch(1, PutNewBlock(*astuple(GOOD))), Shard(Partitioner.RANGE).machine
+    checked = with_valid_blocks(group, machine.descriptor, machine.partition, machine.user, may_be_new=is_finished)
+    assert (checked == group) == is_finished
 
 
 @pytest.mark.parametrize("put", [DAMAGED, OTHER_TTL])

@@ -195,19 +195,23 @@ def test_export_has_only_the_present_rows_of_its_tenant() -> None:
         case.exported("unknown")
 
 
-def test_whole_restore_shows_a_tenant_with_its_collections_and_drops_a_newer_namesake() -> None:
+@pytest.mark.parametrize("has_namesake", [False, True])
+def test_whole_restore_shows_a_tenant_with_its_collections_unless_it_has_a_namesake(has_namesake: bool) -> None:
     case = Case()
     replace_rows(case, {key: row for key, row in case.whole.items() if not is_restored_last(k.TABLE, key)})
     with pytest.raises(NoSuchTenant):
         case.content()
-    newer = case.create("acme")
-    case.run(case.client.insert(INVOICES, [{"_id": "during the restore"}]))
-    case.run(case.client.insert(NEWER, [{}]))
+    saved_ids, expected = case.ids_with_documents(), SAVED
+    if has_namesake:
+        case.create("acme")
+        case.run(case.client.insert(INVOICES, [{"_id": "during the restore"}]))
+        expected = case.content()
     last = [SavedRow(key, value) for key, (_, value) in case.whole.items() if is_restored_last(k.TABLE, key)]
     for _ in range(2):
-        case.run(restore_catalogue(last, case.environment))
+        _, left_out = case.run(restore_catalogue(last, case.environment))
         case.sweep()
-        assert (case.content(), newer in case.ids_with_documents()) == (SAVED, False)
+        assert (case.content(), [one.name for one in left_out]) == (expected, ["acme"] * has_namesake)
+        assert len(set(saved_ids) - set(case.ids_with_documents())) == has_namesake
 
 
 def test_restored_documents_are_due_for_expiry() -> None:

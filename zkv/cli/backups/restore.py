@@ -26,7 +26,13 @@ from zkv.backup.tuned_settings import restore_settings
 from zkv.backup.users import require_restorable
 from zkv.cli import options as o
 from zkv.cli.backups import backup_options as b
-from zkv.cli.backups.restore_output import note_ended_rights, note_held_jobs, print_plan, print_result
+from zkv.cli.backups.restore_output import (
+    note_ended_rights,
+    note_held_jobs,
+    note_writes_of_clients,
+    print_plan,
+    print_result,
+)
 from zkv.cli.backups.sources import ClusterOption, Source, SourceArgument, ToOption
 from zkv.cli.file_progress import progress
 from zkv.cli.interrupts import InterruptFlag
@@ -190,6 +196,8 @@ def restore_archive(
     if adopted is not None:
         after_restore(adopted, cluster, note)
     print_result(archive.name, checked, rows, job.ageing.ended, as_json=as_json)
+    if note_writes_of_clients(job.left_out, job.namesakes):
+        raise typer.Exit(o.FAILED)
 
 
 def _confirm(job: Restore, checked: Checked) -> None:

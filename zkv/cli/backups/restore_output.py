@@ -1,7 +1,7 @@
 """What `zkv restore` prints at its end, or in place of the restore with `--dry-run`."""
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from zkv.backup.points.timeline import shown_time
 from zkv.backup.restoring import Checked
@@ -11,6 +11,7 @@ from zkv.client.client import Client
 from zkv.client.tenant_grants import tenants_of
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats.apps import TABLE, partition_of
+from zkv.documents.store.operations.restores import Namesakes
 from zkv.errors import ZkvError
 
 
@@ -25,6 +26,20 @@ def note_held_jobs(checked: Checked, held_tenants: Sequence[Tenant]) -> None:
         note(f"zkv: the tenant {one.name!r} of app {one.app} runs no jobs until `zkv tenants release-jobs`")
     for name in [one.name for one in checked.tenants if one.name != one.saved.name]:
         note(f"zkv: until then, reports over all tenants and iteration over `app.tenants` leave out {name!r}")
+
+
+def note_writes_of_clients(left_out: Mapping[str, int], namesakes: Namesakes) -> bool:
+    """Say where the backup has met the writes of clients, and return whether it has."""
+    for table, rows in left_out.items():
+        what = f"{b.counted(rows, 'saved row')} of {table} left out, because clients have written the same keys"
+        note(f"zkv: {what}; `--table {table} --as NAME` restores all rows beside it")
+    for name, aside in namesakes.renamed:
+        note(f"zkv: clients have created {name} during the restore; what they have written is in {aside}")
+    for one in namesakes.tenants:
+        option = f"--tenant {shlex.quote(f'{one.app}/{one.name}')}"
+        what = f"the saved tenant {one.name!r} is left out, because a client has created that name"
+        note(f"zkv: {what}; restore it by {option}, with --as NAME or --replace")
+    return bool(left_out or namesakes.renamed or namesakes.tenants)
 
 
 def note_ended_rights(client: Client, checked: Checked, *, has_replaced: bool) -> None:

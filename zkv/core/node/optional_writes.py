@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from zkv import limits
 from zkv.core.multiraft.multiraft import MultiRaft
 from zkv.core.node.pending_requests import PendingWrite
-from zkv.core.shard.atomic_batch import AtomicBatch, AtomicGroup, DeleteOnward, PutBlock
+from zkv.core.shard.atomic_batch import BLOCKS, AtomicBatch, AtomicGroup, DeleteOnward
 from zkv.core.shard.commands import Delete
 from zkv.core.shard.derived.size_sample import bytes_per_sample
 from zkv.core.shard.range_deletion import deletable_range
@@ -21,7 +21,7 @@ def as_proposed(write: PendingWrite, host: MultiRaft[ShardStateMachine], machine
     if not isinstance(group, AtomicGroup):
         return write
     kinds = set(map(type, group.operations))
-    if PutBlock in kinds:
+    if kinds & BLOCKS:
         host.has_changes = True  # only a full turn tells the store of a block
     if DeleteOnward not in kinds:
         return write

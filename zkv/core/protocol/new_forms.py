@@ -54,8 +54,8 @@ SEARCH_WORDS: Final = NewForm(11, "text indexes with the words of `search`")
 # The last release cannot decode a map or a log with a role. See `shard.roles`.
 ROLES: Final = NewForm(11, "the role of a standby")
 
-# The last release cannot apply a log entry with such a block. See `shard.compressed_blocks`.
-COMPRESSED_BLOCKS: Final = NewForm(11, "compressed blocks in restores")
+# The last release cannot apply a log entry with such a block. See `shard.compressed_blocks` and `PutNewBlock`.
+NEW_BLOCKS: Final = NewForm(11, "compressed or conditional blocks in restores")
 
 # The last release takes such a grant for no right. See `access.tenant_rights`.
 TENANT_RIGHTS: Final = NewForm(11, "rights on one tenant")
@@ -66,7 +66,7 @@ NEW_FORMS: Final = (
     DATA_DIRECTORIES,
     BACKUPS,
     BACKUP_PARTS,
-    COMPRESSED_BLOCKS,
+    NEW_BLOCKS,
     NOTED_VALUES,
     SEARCH_WORDS,
 )

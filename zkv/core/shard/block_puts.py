@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from zkv import limits
-from zkv.core.shard.atomic_batch import AtomicGroup, AtomicOperation, CheckVersion, PutBlock
+from zkv.core.shard.atomic_batch import AtomicGroup, AtomicOperation, CheckVersion, PutBlock, PutNewBlock
 from zkv.core.shard.blocks import BlockRows, check_block
 from zkv.core.shard.commands import Put
 from zkv.core.shard.compressed_blocks import is_compressed
@@ -25,7 +25,7 @@ class DamagedBlock(StorageError):
 
 
 def with_valid_blocks(
-    group: AtomicGroup, own: ShardDescriptor, partition: _Convert, user: _Convert, *, may_be_compressed: bool = False
+    group: AtomicGroup, own: ShardDescriptor, partition: _Convert, user: _Convert, *, may_be_new: bool = False
 ) -> AtomicGroup:
     """Decline the blocks that are damaged, have a row that this shard would refuse in a put, or come too early."""
     batches = []
@@ -35,7 +35,7 @@ def with_valid_blocks(
         for place, one in enumerate(operations):
             if not isinstance(one, PutBlock):
                 continue
-            is_early = is_compressed(one.block.data) and not may_be_compressed
+            is_early = not may_be_new and (type(one) is PutNewBlock or is_compressed(one.block.data))
             if is_early or not (is_alone and _is_valid(one, own, partition, user)):
                 operations[place] = CheckVersion(one.key, NO_VERSION)
         batches.append(replace(batch, operations=tuple(operations)))

@@ -102,7 +102,7 @@ def requests_in(group: Group) -> int:
     if isinstance(group, AtomicGroup):
         for batch in group.batches:
             first = batch.operations[0]  # a block that is not alone is declined
-            if type(first) is PutBlock:
+            if isinstance(first, PutBlock):
                 count += first.row_count - 1
     return count
 

@@ -79,7 +79,7 @@ def changed_by_groups(groups: Iterable[WritingGroup]) -> ChangedKeys:
         for operation in group.operations:
             if isinstance(operation, Append):
                 changed.prefixes.add(operation.key)
-            elif type(operation) is PutBlock:
+            elif isinstance(operation, PutBlock):
                 changed.keys.update([put.key for put in puts_of(operation)])
             elif type(operation) in CHANGING_ROWS:
                 assert not isinstance(operation, CheckRange)

@@ -13,7 +13,7 @@ from zkv.core.multiraft.multiraft import LocalReplica, MultiRaft
 from zkv.core.node.pending_requests import PendingWrite, ReplyRoute
 from zkv.core.node.times.node_clock import NodeClock
 from zkv.core.raft.messages import Entry, EntryKind
-from zkv.core.shard.atomic_batch import CHANGING_ROWS, Append, AppendLarge, AtomicGroup, DeleteOnward, PutBlock
+from zkv.core.shard.atomic_batch import BLOCKS, CHANGING_ROWS, Append, AppendLarge, AtomicGroup, DeleteOnward
 from zkv.core.shard.commands import Put, ReadGroup, ScanGroup, WriteGroup
 from zkv.core.shard.expiry.records import Expire
 from zkv.core.shard.read_views.messages import PauseWrites
@@ -29,7 +29,7 @@ HORIZON_MS: Final = 500  # a longer time needs fewer ticks, but a new leader's t
 _HORIZON_MS_MIN: Final = 10  # above a time that is ahead of the time of day already
 _REMEMBERED_MAX: Final = 256
 _ON_ROWS: Final = (WriteGroup, AtomicGroup, ReadGroup, ScanGroup, PauseWrites)
-_WITH_FURTHER_KEYS: Final = frozenset({Append, AppendLarge, DeleteOnward, PutBlock})
+_WITH_FURTHER_KEYS: Final = frozenset({Append, AppendLarge, DeleteOnward, *BLOCKS})
 
 Hosted = LocalReplica[ShardStateMachine]
 Subject = list[tuple[bytes, bytes]] | TransactionId  # ranges [start, end) of user keys, or the commit of a transaction

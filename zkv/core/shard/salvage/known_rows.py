@@ -115,6 +115,8 @@ class KnownRows:
             return not (is_part or self.lacks_state or self._machine.rows.keeps_changes)
         if isinstance(operation, a.PutWithTtl | a.PutLarge) or (type(operation) is Delete and not is_part):
             return operation.version == a.ANY_VERSION
+        if type(operation) is a.PutNewBlock:
+            return False
         raises = isinstance(operation, a.RaiseVersion | a.RaiseClock)
         return raises or isinstance(operation, Put | a.PutBlock | a.PutPiece | a.EndUpload | a.ReleaseLocks)
 

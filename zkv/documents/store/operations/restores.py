@@ -1,8 +1,8 @@
 """Finishes a restore of the whole table `documents`: writes its catalogue after all other rows.
 
 So a restored collection appears with all its documents and index entries. Clients can have created a collection with
-the same name meanwhile. That collection is dropped, because they would go on writing to it if only its name were
-overwritten. Likewise, one commit gives a tenant its row and the names of its collections, and drops a newer namesake.
+the same name meanwhile. That collection is renamed, and dropped only if it is empty. One commit gives a tenant its row
+and the names of its collections. A tenant cannot be renamed, so a newer namesake stays in place of the saved one.
 """
 
 from collections.abc import Callable, Iterable
@@ -10,17 +10,20 @@ from typing import Final, NamedTuple
 
 from zkv.core.apps.tasks.tenant_jobs import wake_workers
 from zkv.core.apps.tenants.tenant import Tenant
-from zkv.core.formats import apps, tenants
+from zkv.core.formats import apps, tenants, upkeep
 from zkv.core.formats.documents import RESTORE_MARK
 from zkv.core.shard.atomic_batch import PutWithTtl
 from zkv.core.shard.commands import Delete, Put, PutIf
+from zkv.core.shard.key_layout import Row
 from zkv.documents.environment import Environment
 from zkv.documents.errors import DocumentError
-from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
-from zkv.documents.store.catalogue.catalogue import Catalogue, read_rows
-from zkv.documents.store.catalogue.state import attempts
+from zkv.documents.store.catalogue.catalogue import Catalogue, random_bytes, read_rows
+from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.catalogue.view import IsView
 from zkv.documents.store.changes.feed import RESTORED
-from zkv.documents.store.layout.collection import Namespace
+from zkv.documents.store.document_store import DocumentStore
+from zkv.documents.store.index_builds.declarations import has_documents
+from zkv.documents.store.layout.collection import Namespace, decode_name_row
 from zkv.documents.store.layout.keys import (
     CATALOGUE_CHECKPOINTS,
     CATALOGUE_NAMES,
@@ -36,16 +39,17 @@ from zkv.documents.store.layout.keys import (
     key_group_of,
     kind_of,
     name_in_key,
+    name_key,
 )
 from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
 from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.tenant_restores import switch
-from zkv.documents.store.views.definitions import drop_name
 
 _CATALOGUE: Final = key_group_of(CATALOGUE_NAMES) + SLASH
 _OF_STREAMS: Final = (CATALOGUE_NOTES, CATALOGUE_CHECKPOINTS, CATALOGUE_SUCCESSION)
 _ROWS_AT_A_TIME: Final = 100
+_NAME_CHARACTERS: Final = 32  # of a collection's name, in the one that it gets when it is set aside
 
 
 class SavedRow(NamedTuple):
@@ -54,6 +58,13 @@ class SavedRow(NamedTuple):
     key: bytes
     value: bytes
     ttl_ms: int = 0
+
+
+class Namesakes(NamedTuple):
+    """What clients have created under saved names: the old and new names of collections or views, and the tenants."""
+
+    renamed: list[tuple[Namespace, Namespace]]
+    tenants: list[Tenant]
 
 
 def is_restored_last(table: str, key: bytes) -> bool:
@@ -83,27 +94,28 @@ def rows_to_restore(rows: Iterable[SavedRow]) -> list[SavedRow]:
     ]
 
 
-def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Environment]) -> Steps[None]:
-    """Write the rows that a restore has held back. Whatever already has a saved name is dropped."""
-    catalogue = Catalogue(environment, ALL_RIGHTS)
+def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Environment]) -> Steps[Namesakes]:
+    """Write the rows that a restore has held back, and return what already had a saved name."""
+    state, namesakes = DocumentStore(environment)._state, Namesakes([], [])
+    catalogue = state.catalogue
     partitions: dict[bytes, list[SavedRow]] = {}
     for row in rows_to_restore(rows):
         if tenants.in_catalogue(row.key):
             partitions.setdefault(key_group_of(row.key), []).append(row)
         elif row.key.startswith(CATALOGUE_NAMES):
-            while not (yield from catalogue.write([PutIf(row.key, row.value, 0)])):
-                yield from _free_name(catalogue, row.key)
+            yield from _restore_name(state, row, namesakes)
         else:
             yield from catalogue.write([_put(row)])
     for some in partitions.values():
-        yield from _restore_partition(catalogue, some)
+        yield from _restore_partition(catalogue, some, namesakes)
+    return namesakes
 
 
 def _put(row: SavedRow) -> Put | PutWithTtl:
     return PutWithTtl(*row) if row.ttl_ms else Put(row.key, row.value)
 
 
-def _restore_partition(catalogue: Catalogue, rows: list[SavedRow]) -> Steps[None]:
+def _restore_partition(catalogue: Catalogue, rows: list[SavedRow], namesakes: Namesakes) -> Steps[None]:
     """Write the tenants, and then the other rows: a worker deletes an expiry record whose collection has no name."""
     names: dict[bytes, dict[bytes, bytes]] = {}  # by database
     others = []
@@ -114,27 +126,54 @@ def _restore_partition(catalogue: Catalogue, rows: list[SavedRow]) -> Steps[None
             others.append(_put(row))
     for key, value, _ in [row for row in rows if tenants.is_row_key(row.key)]:
         tenant = Tenant(*tenants.named_by(key))
-        yield from _restore_tenant(tenant, tenants.decode_record(value), names.get(tenant.database.encode(), {}))
+        record = tenants.decode_record(value)
+        if not (yield from _restore_tenant(tenant, record, names.get(tenant.database.encode(), {}))):
+            namesakes.tenants.append(tenant)
+            others.append(Put(upkeep.garbage_key(tenant.partition, record.id), b""))
     for start in range(0, len(others), _ROWS_AT_A_TIME):
         yield from catalogue.write(others[start : start + _ROWS_AT_A_TIME])
     if partition := apps.partition_of(rows[0].key):
         yield from wake_workers(partition)
 
 
-def _restore_tenant(tenant: Tenant, record: tenants.Record, names: dict[bytes, bytes]) -> Steps[None]:
+def _restore_tenant(tenant: Tenant, record: tenants.Record, names: dict[bytes, bytes]) -> Steps[bool]:
+    """Returns False if another tenant has the name. One with the saved id is that of another restore."""
     for _ in attempts():
         present = (yield from read_rows([tenant.key]))[tenant.key]
-        if present is not None and tenants.decode_record(present.value).id == record.id:
-            return  # another restore was first, and its rows are the same ones
-        if (yield from switch(tenant, present, record, names)):
+        if present is not None or (yield from switch(tenant, None, record, names)):
+            break
+    return present is None or tenants.decode_record(present.value).id == record.id
+
+
+def _restore_name(state: StoreState, row: SavedRow, namesakes: Namesakes) -> Steps[None]:
+    while not (yield from state.catalogue.write([PutIf(row.key, row.value, 0)])):
+        present = (yield from read_rows([row.key]))[row.key]
+        if present is not None and present.value == row.value:  # another restore was first
             return
+        name = Namespace(*row.key.removeprefix(CATALOGUE_NAMES).decode().split("\0"))
+        if present is not None and (aside := (yield from _set_aside(state, name, present, row.value))):
+            namesakes.renamed.append((name, aside))
 
 
-def _free_name(catalogue: Catalogue, key: bytes) -> Steps[None]:
+def _set_aside(state: StoreState, name: Namespace, present: Row, saved: bytes) -> Steps[Namespace | None]:
+    """Free a name, and return the new name of what had it, unless that is an empty collection or the saved view.
+
+    The rename ends the writes under the old name. So only after it can a collection be known to be empty.
+    """
+    catalogue, suffix = state.catalogue, random_bytes(state.environment(), 4).hex()
+    aside = Namespace(name.database, f"lost+found.{name.collection[:_NAME_CHARACTERS]}.{suffix}")
     try:
-        yield from drop_name(catalogue, Namespace(*key.removeprefix(CATALOGUE_NAMES).decode().split("\0")))
-    except (DocumentError, *OF_MALFORMED_ROWS):  # no client can use it, and it must not stop the restore
-        yield from catalogue.write([Delete(key)])
+        yield from catalogue.rename(name, aside, replaces=False)
+    except (DocumentError, *OF_MALFORMED_ROWS) as error:  # a view, or a row that no client can use
+        is_saved = isinstance(error, IsView) and error.view.options == decode_name_row(name, saved, 0).options
+        copy = [] if is_saved else [PutIf(name_key(*aside), present.value, 0)]
+        is_moved = yield from catalogue.write([Delete(name_key(*name), present.version), *copy])
+        return aside if is_moved and copy else None
+    moved = yield from catalogue.current(aside)
+    if moved is None or (yield from has_documents(state, moved, {}, 1)):
+        return aside
+    yield from catalogue.drop(aside)
+    return None
 
 
 def databases_in(rows: Iterable[SavedRow]) -> set[str]:

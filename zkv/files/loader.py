@@ -1,10 +1,11 @@
 """Writes many rows with several requests in flight."""
 
-import time
 from collections.abc import Callable, Collection, Iterable
 
 from zkv import limits
 from zkv.client.callback_client import CallbackClient
+from zkv.client.queues.blocking import surroundings
+from zkv.core.apps.tasks.cluster_time import ClusterTime
 from zkv.core.client import operations
 from zkv.core.client.large_values.uploads import Upload
 from zkv.core.client.steps import result_of
@@ -50,9 +51,9 @@ class Loader:
 
     Invariant: no key is in two batches in flight, so the last line with a key determines its value.
 
-    `stored` counts the acknowledged rows, and `expired` those whose time has passed. `errors` has the line and the
-    reason of the first _ERRORS_KEPT rejected rows. `failure` is set if the cluster does not answer, and `refusal` if
-    the file as a whole cannot be read. Loading stops in both cases, and after Ctrl-C.
+    `stored` counts the acknowledged rows, and `expired` those whose time has passed by the cluster's clock.
+    `errors` has the line and the reason of the first _ERRORS_KEPT rejected rows. `failure` is set if the cluster does
+    not answer, and `refusal` if the file as a whole cannot be read. Loading stops in both cases, and after Ctrl-C.
     """
 
     def __init__(self, driver: CallbackClient, table: str, is_interrupted: Callable[[], bool]) -> None:
@@ -65,6 +66,7 @@ class Loader:
         self._driver = driver
         self._table = table
         self._is_interrupted = is_interrupted
+        self._time = ClusterTime(surroundings())
         self._batch = _Batch()
         self._in_flight: set[bytes] = set()
 
@@ -80,6 +82,8 @@ class Loader:
                     break
         except InputStopped:
             pass
+        except (Timeout, Unavailable) as error:  # the cluster's time is unknown
+            self.failure = error
         except InvalidRequest as error:
             self.refusal = error
             self._batch = _Batch()  # so that a short file is refused as a whole
@@ -101,7 +105,7 @@ class Loader:
         if line.fault:
             self._reject(line.number, line.fault)
             return
-        if line.expires_ms is not None and line.expires_ms <= time.time() * 1_000:
+        if line.expires_ms is not None and line.expires_ms <= self._now_ms():
             self.expired += 1
             return
         if line.parts is not None or len(line.value) > limits.VALUE_BYTES_MAX:
@@ -124,7 +128,7 @@ class Loader:
                 if self.stops():
                     raise InputStopped
             value = self._driver.run(upload.finish())
-            ttl_s = None if line.expires_ms is None else _ttl_ms(line.expires_ms) / 1_000
+            ttl_s = None if line.expires_ms is None else self._ttl_ms(line.expires_ms) / 1_000
             self._driver.run(result_of(operations.put(line.key, value, table=self._table, ttl_s=ttl_s)))
         except (Timeout, Unavailable) as error:
             self.failure = error
@@ -164,7 +168,7 @@ class Loader:
         while self._driver.outstanding >= _OUTSTANDING and not self._is_interrupted():
             self._driver.turn()
         self._in_flight.update(batch.rows)
-        expiring = {key: (batch.rows.pop(key), _ttl_ms(ms)) for key, ms in batch.expires_ms.items()}
+        expiring = {key: (batch.rows.pop(key), self._ttl_ms(ms)) for key, ms in batch.expires_ms.items()}
         if batch.rows:
             request = operations.mput(batch.rows, table=self._table)
             self._driver.submit(request, lambda result: self._answered(batch, batch.rows, result))
@@ -194,9 +198,11 @@ class Loader:
         if len(self.errors) < _ERRORS_KEPT:
             self.errors.append((number, reason))
 
+    def _now_ms(self) -> int:
+        return self._time.known_ms() or self._driver.run(self._time.read_ms())
 
-def _ttl_ms(expires_ms: int) -> int:
-    return min(max(expires_ms - int(time.time() * 1_000), 1), limits.TTL_MS_MAX)
+    def _ttl_ms(self, expires_ms: int) -> int:
+        return min(max(expires_ms - self._time.now_ms(), 1), limits.TTL_MS_MAX)
 
 
 def _size(line: Line) -> int:

@@ -1,6 +1,5 @@
 """`zkv export`: write the rows of a table, the documents of a collection, or the keys of Redis to a file."""
 
-import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from functools import partial
@@ -17,6 +16,9 @@ from zkv.cli.files.import_documents import TenantOption, collection_of, require_
 from zkv.cli.files.import_rows import TIMEOUT_S
 from zkv.cli.render import note
 from zkv.client.future import ResultFuture
+from zkv.client.queues.blocking import surroundings
+from zkv.client.runners import run
+from zkv.core.apps.tasks.cluster_time import ClusterTime
 from zkv.core.client.request import READ, WITH_TTL, KeyRequest
 from zkv.core.client.scan import Scan, ScanPage
 from zkv.core.formats import apps, tenants, upkeep
@@ -30,6 +32,7 @@ from zkv.files.documents import TEXT, Document, Table, document_table, write_doc
 from zkv.files.formats import Format, write_long_row, write_row
 from zkv.files.formula_guards import BYTE_ORDER_MARK, without_need_of_guards
 from zkv.files.json_file import write_jsonl, write_long_jsonl
+from zkv.net.machine import now_ms
 
 _BATCH = 1_000
 
@@ -167,7 +170,7 @@ def _cells(row: _Row) -> list[tuple[str, str]]:
 
 def _exact_documents(client: zkv.Client, database: str, collection: str) -> Iterator[Document]:
     """Yield the documents with the parts that `find` would convert, such as symbols."""
-    from zkv.client.documents.blocking import new_store, run
+    from zkv.client.documents.blocking import new_store
     from zkv.documents.store.layout.collection import Namespace
     from zkv.documents.store.layout.exact_bson import exact_documents
 
@@ -206,11 +209,15 @@ def _export_rdb(path: str, address: str, timeout_s: float) -> None:
 
 def _rows(client: zkv.Client, table: str, prefix: bytes | None, *, with_ttls: bool) -> Iterator[_Row]:
     """Yield the rows of a table. The nodes read the next page while the caller writes the current one."""
-    scan = Scan(table, prefix=prefix, headers=True)
+    scan, time = Scan(table, prefix=prefix, headers=True), ClusterTime(surroundings())
+
+    def expiry_ms(asked_ms: int, ttl_ms: int) -> int:
+        """A TTL counts from before the request, so that no row gets a later time than it has."""
+        return (time.known_ms() or run(client.ask, time.read_ms())) - now_ms() + asked_ms + ttl_ms
 
     def ask() -> tuple[int, ResultFuture[ScanPage]] | None:
         request = scan.next_request(wants_ttls=with_ttls)
-        return None if request is None else (int(time.time() * 1_000), client.ask(request))
+        return None if request is None else (now_ms(), client.ask(request))
 
     pending = ask()
     while pending is not None:
@@ -219,16 +226,17 @@ def _rows(client: zkv.Client, table: str, prefix: bytes | None, *, with_ttls: bo
         pending = ask()
         found = [row for row in page.rows if table != apps.TABLE or not _is_transient(row[0])]
         if with_ttls and found and page.ttls_ms is None:
-            yield from _read_again(client, table, [key for key, _, _ in found])
+            yield from _read_again(client, table, [key for key, _, _ in found], expiry_ms)
             continue
-        # A TTL counts from before the request, so that no row gets a later time than it has.
-        times = {key: asked_ms + ttl_ms for key, ttl_ms in (page.ttls_ms or {}).items()}
+        times = {key: expiry_ms(asked_ms, ttl_ms) for key, ttl_ms in (page.ttls_ms or {}).items()}
         yield from [_Row(key, value, times.get(key)) for key, _, value in found]
 
 
-def _read_again(client: zkv.Client, table: str, keys: list[bytes]) -> Iterator[_Row]:
+def _read_again(
+    client: zkv.Client, table: str, keys: list[bytes], expiry_ms: Callable[[int, int], int]
+) -> Iterator[_Row]:
     """Read the rows of a page with their TTLs, for a node without `features.UNCHANGED_FORWARDS`."""
-    asked_ms = int(time.time() * 1_000)
+    asked_ms = now_ms()
     request: KeyRequest[dict[bytes, bytes | None]]
     request = KeyRequest(
         READ,
@@ -244,7 +252,7 @@ def _read_again(client: zkv.Client, table: str, keys: list[bytes]) -> Iterator[_
     for key in keys:
         if (raw := stored[key]) is not None:
             row, left_ms = unpack_row_with_ttl(raw)
-            yield _Row(key, value_of(raw, row.value), None if left_ms is None else asked_ms + left_ms)
+            yield _Row(key, value_of(raw, row.value), None if left_ms is None else expiry_ms(asked_ms, left_ms))
 
 
 def _permanent(row: _Row) -> _Row:

@@ -12,6 +12,9 @@ import hiredis
 
 from zkv.client.aio import AsyncClient, connect_async
 from zkv.client.client import Client
+from zkv.client.queues.blocking import surroundings
+from zkv.client.runners import run
+from zkv.core.apps.tasks.cluster_time import ClusterTime
 from zkv.core.client.transactions.reservation import Reservation
 from zkv.core.shard.large_values.messages import LargeValue
 from zkv.errors import NotPossible, Overloaded, Timeout, Unavailable
@@ -41,6 +44,7 @@ from zkv.gateway.redis.server.sessions.session import Wire
 from zkv.moving.redis.comparison import library_name
 from zkv.moving.redis.stored_keys import read_records
 from zkv.moving.saved_state import StateRows
+from zkv.net import machine
 
 COMMIT_BYTES = 2 * 1024 * 1024  # a larger collection is built under another name, and then renamed
 _COMMIT_KEYS: Final = 499  # each has a check and a write, and with the check of the lock they fit one batch
@@ -80,11 +84,14 @@ class _LockedRows(ClusterRows):
 class Target:
     """Reads and writes the Redis databases of zkv for an import. The methods raise ZkvError.
 
-    `state` has the lock of the import. With None, the keys are only read.
+    `state` has the lock of the import. With None, the keys are only read. As in a gateway, the cluster's time
+    replaces that of the machine, until `close`.
     """
 
     def __init__(self, client: Client, address: str, timeout_s: float, state: StateRows | None = None) -> None:
         self._client, self._timeout_s = client, timeout_s
+        time = ClusterTime(surroundings())
+        run(client.ask, time.read_ms())
         self._name = b"" if state is None else state.name.encode()
         self._loop = asyncio.new_event_loop()
         self._async: AsyncClient = self._wait(connect_async(address, timeout_s=timeout_s))
@@ -94,12 +101,14 @@ class Target:
         self._session = self._server.new_session(Wire(lambda _: None, lambda: True, lambda: None, "import"))
         self._thresholds = gc.get_threshold()
         gc.set_threshold(_YOUNG_OBJECTS)
+        self._own_wall_s, machine.wall_s = machine.wall_s, lambda: time.now_ms() / 1_000
 
     def close(self) -> None:
         """Close the target's own connections, Lua workers and event loop.
 
         This also restores the garbage collector's thresholds. The client that was passed in stays open.
         """
+        machine.wall_s = self._own_wall_s
         gc.set_threshold(*self._thresholds)
         self._server.lua.pool.close()
         self._wait(self._async.close())

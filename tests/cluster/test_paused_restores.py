@@ -51,3 +51,46 @@ def test_pause_precedes_the_restored_jobs(
         restored.resume("default")
         assert run_jobs(restored) == 1
         client.drop_table("documents")
+
+
+@pytest.mark.parametrize("words", ["--replace", "--table documents", "--app shop --replace"])
+def test_queue_that_the_backup_lacks_is_held(single: Cluster, tmp_path: Path, words: str) -> None:
+    def mail() -> None: ...
+
+    options = [str(tmp_path / "saved"), "--address", single.address]
+    with single.client(timeout_s=30) as client:
+        client.documents("shop").customers.insert_one({})
+        assert run(["backup", *options]) == 0
+        client.drop_table("documents")
+        assert run(["restore", *options, *words.split(), "--pause-tasks"]) == 0
+        shop = client.app("shop")
+        shop.task(mail).enqueue()
+        assert run_jobs(shop) == 0
+        shop.resume("default")
+        assert run_jobs(shop) == 1
+        client.drop_table("documents")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("words", [[], ["--replace"]])
+def test_plain_queues_of_another_cluster_need_a_choice_and_wait(
+    single: Cluster, tmp_path: Path, capsys: pytest.CaptureFixture[str], words: list[str]
+) -> None:
+    path, address = str(tmp_path / "saved"), ["--address", single.address]
+    with Cluster(nodes=1) as production, production.client(timeout_s=30) as client:
+        for queue in client.queue("mail"), client.app("shop").queue("mail"):
+            queue.put("first")
+            queue.put("second")
+        assert run(["backup", path, "-t", "queues", "-t", "documents", "--address", production.address]) == 0
+    assert run(["restore", path, *words, *address]) == 2
+    assert "of shop, the queue mail" in capsys.readouterr().err
+    assert run(["restore", path, *words, "--pause-tasks", *address]) == 0
+    with single.client(timeout_s=30) as client:
+        for queue, owner in (client.queue("mail"), []), (client.app("shop").queue("mail"), ["--app", "shop"]):
+            assert (queue.claim(timeout_s=0), queue.counts().ready, sum(queue.counts())) == (None, 2, 2)
+            assert run(["queues", *owner, *address]) == 0
+            assert "queue mail is paused" in capsys.readouterr().err
+            assert run(["queues", "resume", "mail", *owner, *address]) == 0
+            assert queue.claim(timeout_s=10).value == "first"
+        client.drop_table("queues")
+        client.drop_table("documents")

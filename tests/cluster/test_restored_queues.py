@@ -87,7 +87,7 @@ def test_job_that_is_put_right_after_the_creation_of_its_table_is_not_replaced_b
             queue.put("new")
 
         monkeypatch.setattr(Restore, "_create", create_and_put)
-        assert run(["restore", path, "--address", cluster.address]) == 0
+        assert run(["restore", path, "--run-tasks", "--address", cluster.address]) == 0
         records = [
             QueueRows("work", "mail").record((key, 0, value))
             for key, value in client.scan(prefix="mail/ready/", table="work")

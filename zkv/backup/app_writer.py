@@ -155,10 +155,10 @@ class AppWriter:
             self._client.delete_range(prefix=apps.app_prefix(partition) + apps.LAST_TICK, table=apps.TABLE)
             self._client.mdelete([TaskRows(app.name, one, partition).pause_key for one in queues], table=apps.TABLE)
 
-    def pause_jobs(self) -> None:
-        """Let copies hold their jobs, and give the partitions their pauses. This precedes the switch of any tenant."""
+    def pause_jobs(self, held: Collection[str]) -> None:
+        """Let these apps hold their jobs, and give the partitions their pauses, before the switch of any tenant."""
         for app in self._saved:
-            if app.is_copy:
+            if app.name in held:
                 documents.run(self._client.ask, holds.hold(app.name))
             for rows in [TaskRows(app.name, queue) for queue in sorted(app.queues_of_tenants)]:
                 if rows.pause_key in app.pauses:

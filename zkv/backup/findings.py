@@ -1,15 +1,18 @@
 """What the check of a backup collects about the selected tables, before a restore writes."""
 
-from collections.abc import Callable, Mapping
+import re
+from collections.abc import Callable, Mapping, Sequence
 
 from zkv.backup.format import ArchivedRow, ArchivedTable, Content, PieceSize, Rows, rows_in
 from zkv.backup.obstacles import TableSize
 from zkv.backup.queues import pauses_for, saved_clocks
 from zkv.backup.saved_tasks import SavedTasks
 from zkv.backup.shares import Shares, Sharing
+from zkv.core.formats import apps
 from zkv.core.formats.queues import DELIMITER
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.documents.store.operations.restored_ids import id_in
+from zkv.documents.store.operations.restores import databases_in
 
 
 class Findings:
@@ -20,7 +23,8 @@ class Findings:
         self.sizes = {table.name: TableSize() for table in tables.values()}
         self.clocks: dict[str, list[ArchivedRow]] = {name: [] for name in self.sizes}
         self.ids: set[bytes] = set()
-        self.pauses: set[bytes] = set()
+        self.pauses: set[tuple[str, bytes]] = set()
+        self.held_apps: set[str] = set()
         self.tasks = SavedTasks()
         self._tables = tables
         self._pauses_all = pauses_all
@@ -34,11 +38,12 @@ class Findings:
         if isinstance(piece, PieceSize):
             return
         self.clocks[table.name] += saved_clocks(table, piece)
-        self.pauses |= pauses_for(table, piece, pauses_all=self._pauses_all)
-        if table.name == DOCUMENTS:
-            self.tasks.add(piece)
-            if table.delimiter and isinstance(piece, Rows):
-                self.ids.update(filter(None, [id_in(row.key, row.value) for row in piece.rows]))
+        self.pauses |= {(table.name, key) for key in pauses_for(table, piece, pauses_all=self._pauses_all)}
+        self.tasks.add(table, piece)
+        if table.name == DOCUMENTS and table.delimiter and isinstance(piece, Rows):
+            self.ids.update(filter(None, [id_in(row.key, row.value) for row in piece.rows]))
+            if self._pauses_all:
+                self.held_apps |= _apps_in(piece.rows)
 
     def add_shares(self, sharing: Sharing, report: Callable[[int], None]) -> None:
         """Read all shares of a backup, and `report` the rows so far. Raises InvalidRequest or OSError."""
@@ -51,10 +56,17 @@ class Findings:
                 self.clocks[name] += other.clocks[name]
             self.ids |= other.ids
             self.pauses |= other.pauses
+            self.held_apps |= other.held_apps
             self.tasks.merge(other.tasks)
             report(self.rows)
 
         sharing.run(range(len(sharing.shares.sizes)), _findings_in, merge, (self._tables, self._pauses_all))
+
+
+def _apps_in(rows: Sequence[ArchivedRow]) -> set[str]:
+    """Each database counts, because an app can have only collections when it gets its first schedule."""
+    names = {apps.app_of(row.key) for row in rows} | databases_in(row.key for row in rows)
+    return {name for name in names if re.fullmatch(apps.NAME_PATTERN, name)}
 
 
 def _findings_in(number: int, shares: Shares, wanted: tuple[Mapping[int, ArchivedTable], bool]) -> Findings:

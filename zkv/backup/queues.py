@@ -18,7 +18,8 @@ from zkv.backup.format import ArchivedRow, ArchivedTable, Content, Rows
 from zkv.core.apps.queues import rows as queues
 from zkv.core.client import operations as ops
 from zkv.core.formats import apps
-from zkv.core.formats.queues import DELIMITER, pause_key_of
+from zkv.core.formats.queues import DELIMITER, PAUSED, pause_key_of, plain_pause_key_of
+from zkv.core.formats.redis import is_redis_database
 from zkv.errors import ConditionFailed
 
 _CLOCKS_AT_A_TIME: Final = 1_000
@@ -31,14 +32,21 @@ def saved_clocks(table: ArchivedTable, piece: Content) -> list[ArchivedRow]:
     return [row for row in piece.rows if row.ttl_ms and not row.value and queues.is_clock(row.key)]
 
 
-def pauses_for(table: ArchivedTable, piece: Content, *, pauses_all: bool) -> set[bytes]:
-    """Return the keys of the saved pauses in a piece, or with `pauses_all` those for all its queues of tasks.
+def can_have_queues(table: ArchivedTable) -> bool:
+    """Whether the table has the delimiter of queues, and is no Redis database."""
+    return table.delimiter == DELIMITER and not is_redis_database(table.name)
 
-    A restore writes them before any job, although they follow the ready jobs in the backup.
+
+def pauses_for(table: ArchivedTable, piece: Content, *, pauses_all: bool) -> set[bytes]:
+    """Return the keys of the saved pauses in a piece, or with `pauses_all` those for all its queues.
+
+    A restore writes them before any job, although they can follow the jobs in the backup.
     """
-    if table.name != apps.TABLE or not isinstance(piece, Rows):
+    if not can_have_queues(table) or not isinstance(piece, Rows):
         return set()
-    return {key for row in piece.rows if (key := pause_key_of(row.key)) and (pauses_all or key == row.key)}
+    rows, has_tasks = [row for row in piece.rows if pauses_all or row.value == PAUSED], table.name == apps.TABLE
+    keys = [(has_tasks and pause_key_of(row.key)) or plain_pause_key_of(row.key, row.value) for row in rows]
+    return {key for key, row in zip(keys, rows, strict=True) if key and (pauses_all or key == row.key)}
 
 
 class QueueChanges(NamedTuple):

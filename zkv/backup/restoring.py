@@ -5,6 +5,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
+from itertools import groupby
+from operator import itemgetter
 from typing import Final, NamedTuple
 
 import zkv
@@ -42,12 +44,14 @@ from zkv.backup.users import has_users, restore_access
 from zkv.client.callback_client import CallbackClient
 from zkv.client.documents import blocking as documents
 from zkv.core.apps.start import AppStart, create_documents_table
+from zkv.core.apps.tasks import holds
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import tenant_spellings
 from zkv.core.formats.apps import app_prefix
 from zkv.core.formats.documents import RESTORE_MARK
 from zkv.core.formats.queues import PAUSED
 from zkv.core.formats.redis import is_redis_database
+from zkv.core.formats.tasks import hold_key
 from zkv.core.protocol.quotas import Quota
 from zkv.documents.store.layout.collection import Namespace
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
@@ -79,8 +83,9 @@ class Checked(NamedTuple):
     `tables` maps the index of each selected table in the header to its description, under the name that it will get.
     `sizes` and `clocks` have, by that name, the size of each table and the clock rows of its queues. `source` is the
     path or URL of the backup. `collections` and `tenants` include those of `apps`. `ids` has the ids of the shared
-    collections in a selected table `documents`, and `pauses` the keys of the rows that pause its queues.
-    `running_apps` names the selected apps, as the backup does, whose saved jobs or schedules are not paused in it.
+    collections in a selected table `documents`. `pauses` has the tables and keys of the rows that pause queues, and
+    `held_apps` the apps that must also hold their later queues. `running` names the selected apps and queues, as the
+    backup does, whose saved jobs or schedules are not paused in it.
     """
 
     header: Header
@@ -93,9 +98,10 @@ class Checked(NamedTuple):
     clocks: dict[str, list[ArchivedRow]]
     apps: list[SavedApp]
     ids: set[bytes]
-    pauses: set[bytes]
+    pauses: set[tuple[str, bytes]]
+    held_apps: set[str]
     tenants: list[ChosenTenant]
-    running_apps: set[str]
+    running: set[str]
 
     @property
     def all_collections(self) -> list[SavedCollection]:
@@ -130,7 +136,7 @@ def check(
             continue
         catalogue.add((row.key, row.value) for row in (piece.rows if isinstance(piece, Rows) else [piece.row]))
         if apps:
-            found.tasks.add(piece)
+            found.tasks.add(header.tables[piece.table], piece)
         for app in apps:
             app.add(header.tables[piece.table], piece, pauses_all=selection.pauses_tasks)
     for name in selection.collections:
@@ -141,10 +147,11 @@ def check(
     access = header.access if users else ArchivedAccess()
     quotas = selection.quotas_of(header)
     chosen = _single_tenants(selection, catalogue) + [tenant for app in apps for tenant in app.tenants]
-    running = {name for name in found.tasks.running_apps if not apps or name in selection.apps}
-    sizes, clocks, ids, pauses = found.sizes, found.clocks, found.ids, found.pauses
+    running = {name for name in found.tasks.running if not apps or name in selection.apps}
+    held = found.held_apps | {app.name for app in apps if app.is_copy or selection.pauses_tasks}
+    source, sizes, clocks, ids, pauses = archive.name, found.sizes, found.clocks, found.ids, found.pauses
     return Checked(
-        header, tables, collections, quotas, access, sizes, archive.name, clocks, apps, ids, pauses, chosen, running
+        header, tables, collections, quotas, access, sizes, source, clocks, apps, ids, pauses, held, chosen, running
     )
 
 
@@ -231,7 +238,8 @@ class Restore:
         if shared is None:
             return Journal(self._client, None, self._timeout_s)
         shares, checked = shared.sharing.shares, self._checked
-        subject = shares.identity, shares.sizes, checked.tables, sorted(checked.pauses), self._replace, is_aged
+        pauses = sorted(checked.pauses), sorted(checked.held_apps)
+        subject = shares.identity, shares.sizes, checked.tables, pauses, self._replace, is_aged
         return Journal(self._client, subject, self._timeout_s)
 
     def _continues_in_place(self) -> bool:
@@ -370,6 +378,10 @@ class Restore:
         writer.whole_tables = {table.name for table in self._checked.tables.values()}
         writer.guarded_tables = set() if self._replace else writer.whole_tables
         self._pause(writer, self._checked.pauses)
+        if DOCUMENTS in writer.whole_tables:
+            write_all(
+                writer, DOCUMENTS, [ArchivedRow(hold_key(app), holds.ALL, 0, 0) for app in self._checked.held_apps]
+            )
         with self._collections.temporary(), self._tenants.loading():
             last = self._write_before_catalogue(archive, writer, report)
             rows = self._written.rows
@@ -427,7 +439,7 @@ class Restore:
         place, table = next(one for one in enumerate(self._checked.header.tables) if one[1].name == DOCUMENTS)
         writer.guarded_tables = set() if self._replace else {*writer.guarded_tables, DOCUMENTS}
         for app in () if results else apps:
-            self._pause(writer, app.pauses)
+            self._pause(writer, {(DOCUMENTS, key) for key in app.pauses})
             self._queues.start_clocks(DOCUMENTS, app.clocks)
             self._queues.note_early_jobs(table, app_prefix(app.name))
         rows, pieces = 0, self._piece_writer(writer)
@@ -438,9 +450,9 @@ class Restore:
         writer.finish()
         return rows
 
-    def _pause(self, writer: RowWriter, keys: set[bytes]) -> None:
-        if keys:
-            write_all(writer, DOCUMENTS, [ArchivedRow(key, PAUSED, 0, 0) for key in sorted(keys)])
+    def _pause(self, writer: RowWriter, pauses: set[tuple[str, bytes]]) -> None:
+        for table, some in groupby(sorted(pauses), itemgetter(0)):
+            write_all(writer, table, [ArchivedRow(key, PAUSED, 0, 0) for _, key in some])
 
     def _show(self, catalogue: list[SavedRow]) -> None:
         """Show the written tables and collections to clients, and delete the cached results that this outdates."""
@@ -451,14 +463,14 @@ class Restore:
             self.namesakes = documents.run(self._client.ask, restore_catalogue(catalogue, documents.environment))
             if self._checked.ids:
                 self._client.delete(RESTORE_MARK, table=DOCUMENTS)
-            databases |= databases_in(catalogue)
+            databases |= databases_in(row.key for row in catalogue)
         else:
             self._staged.switch([quota.name for quota in self._quotas])
         try:
             self._apps.restore_placements(replace=self._replace)
             self._collections.finish(replace=self._replace)
             self._apps.create_views()
-            self._apps.pause_jobs()
+            self._apps.pause_jobs(self._checked.held_apps)
             self._tenants.finish(replace=self._replace)
         finally:
             for database in sorted(databases):

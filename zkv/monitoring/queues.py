@@ -173,6 +173,7 @@ def _count_part(rows: QueueRows, most: int) -> Steps[Counted]:
     held = _HeldJobs(rows, most)
     ready = yield from held.first_others(rows.ready)
     claimed = yield from _first_rows(rows.table, rows.held, most)
+    claimed = claimed._replace(rows=[row for row in claimed.rows if row[0] != rows.pause_key])
     dead = yield from _first_rows(rows.table, rows.dead, most)
     leased, cancelled = (yield from rows.leased(claimed.rows)), 0
     if isinstance(rows, TaskRows):
@@ -214,7 +215,7 @@ def read_status(table: str, name: str, wall_ms: int, app: str = "") -> Steps[Que
     oldest_s = None if counts.ready or has_unread_backlog else 0.0
     if ready_ms is not None:
         oldest_s = max(wall_ms - ready_ms, 0) / 1_000
-    paused = isinstance(rows, TaskRows) and (yield from is_paused(rows))
+    paused = yield from is_paused(rows)
     return QueueStatus(name, length, is_estimated, oldest_s, counts, at_least, app, paused, held, holds_all)
 
 

@@ -71,7 +71,7 @@ def restore(
         bool, typer.Option("--replace", help="Replace tables, users and roles of the same names, with all rows.")
     ] = False,
     pause_tasks: Annotated[
-        bool, typer.Option("--pause-tasks", help="Leave the restored queues of tasks paused, so that no job runs.")
+        bool, typer.Option("--pause-tasks", help="Leave the restored queues and apps paused, so that no job runs.")
     ] = False,
     run_tasks: Annotated[
         bool,
@@ -167,7 +167,7 @@ def restore_archive(
     with LoadingClient(address, timeout_s, lambda: interruption.is_set) as client:
         cluster = cluster_name(client.shard_map().cluster)
         if not (selection.is_copy or selection.pauses_tasks or selection.runs_tasks):
-            require_own_cluster(checked.running_apps, checked.header, client.shard_map().cluster)
+            require_own_cluster(checked.running, checked.header, client.shard_map().cluster)
         ageing = None if keeps_ttls or selection.is_copy else ageing_by_clock_of(client, checked.header)
         job = Restore(client, checked, timeout_s, replace=replace, ageing=ageing, shared=shared)
         require_restorable(client, checked.access, replace=replace)

@@ -1,6 +1,7 @@
 """What `zkv restore` prints at its end, or in place of the restore with `--dry-run`."""
 
 import shlex
+from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from zkv.backup.points.timeline import shown_time
@@ -17,10 +18,11 @@ from zkv.errors import ZkvError
 
 def note_held_jobs(checked: Checked, held_tenants: Sequence[Tenant]) -> None:
     """Say which restored jobs do not run, and what lets them."""
-    pauses = checked.pauses.union(*[app.pauses for app in checked.apps if not app.is_copy])
-    if paused := len([key for key in pauses if not partition_of(key)]):  # partitions have copies
-        note(f"zkv: paused queues of tasks: {paused}; `zkv queues --table documents` lists them")
-    for name in [app.name for app in checked.apps if app.is_copy]:
+    pauses = checked.pauses | {(TABLE, key) for app in checked.apps if not app.is_copy for key in app.pauses}
+    counts = Counter([table for table, key in pauses if not partition_of(key)])  # partitions have copies
+    for table, paused in sorted(counts.items()):
+        note(f"zkv: paused queues: {paused}; `zkv queues --table {table}` lists them")
+    for name in sorted(checked.held_apps):
         note(f"zkv: the app {name} runs no jobs and schedules until `zkv queues resume QUEUE --app {name}`")
     for one in held_tenants:
         note(f"zkv: the tenant {one.name!r} of app {one.app} runs no jobs until `zkv tenants release-jobs`")

@@ -92,7 +92,8 @@ def queues(
     for queue in found:
         if (queue.is_paused or queue.is_held) and not as_json:
             state = "of a restored copy is held" if queue.is_held else "is paused"
-            note(f"queue {queue.name} {state} until `zkv queues resume {queue.name} --app {queue.app}`")
+            owner = f"--app {queue.app}" if queue.app else f"--table {table}"
+            note(f"queue {queue.name} {state} until `zkv queues resume {queue.name} {owner}`")
         if queue.held and not queue.is_held and not as_json:
             note(f"queue {queue.name} has jobs that are held until `zkv tenants release-jobs {queue.app} TENANT`")
     if not found and not as_json:
@@ -335,17 +336,22 @@ def pause(
 
 @app.command()
 def resume(
-    name: TaskQueueArgument,
-    of_app: OwnerOption,
+    name: QueueArgument,
+    table: o.TableOption = _TABLE,
+    of_app: AppOption = None,
     address: o.AddressOption = o.ADDRESS,
     timeout: o.TimeoutOption = o.TIMEOUT_S,
 ) -> None:
-    """End the pause of a queue of tasks, or its hold in an app that was restored under another name.
+    """End the pause of a queue, or its hold in a restored app.
 
     Example: zkv queues resume tasks:default --app shop
     """
     with o.connected(address, timeout) as client:
-        client.app(of_app).resume(_task_rows(of_app, name).queue)
+        rows = rows_of(_table_of(table, of_app), name, of_app or "")
+        if isinstance(rows, TaskRows):
+            client.app(rows.app).resume(rows.queue)
+        elif not client.delete(rows.pause_key, table=rows.table):
+            raise typer.BadParameter(f"{name} is no queue of tasks, and is not paused{_name_hint(rows)}")
     print("resumed", name)
 
 

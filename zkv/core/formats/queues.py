@@ -8,6 +8,7 @@ below `ready/`, `timed/`, `held/` or `dead/`. One atomic batch moves a record, a
     dead/ID          a dead letter
     held/ID          a claimed job; without a lease, it can be claimed again
     held/ID/lease    a row with a TTL; only its version finishes the job
+    held/paused      a restore has paused this plain queue; a worker that does not know the row refuses it as a record
     ready/VERSION    a job that can be claimed, in the order of the shard's versions
     timed/TIME ID    a delayed job, in the order of the times at which they are due
     version          no longer written; a stored one means nothing
@@ -36,6 +37,7 @@ TIMED: Final = b"timed/"
 # The row of a paused queue of tasks precedes the delayed jobs, and a worker reads it before its first claim. Its value
 # is no record.
 PAUSE: Final = TIMED + bytes(12) + b"-paused"
+PLAIN_PAUSE: Final = HELD + b"paused"
 PAUSED: Final = b"paused"
 VERSION: Final = b"version"
 WAITERS: Final = b"waiters"
@@ -56,6 +58,7 @@ def _after_name(*patterns: bytes) -> re.Pattern[bytes]:
 
 
 _IN_SECTION: Final = _after_name(*SECTIONS, tasks.SUBQUEUES, tasks.WAKEUP)
+_UNFINISHED: Final = _after_name(HELD, READY, TIMED)
 _BOOKKEEPING: Final = _after_name(CLOCK, VERSION, WAITERS, _WAITER, HELD + _ID + LEASE)
 _OF_TASKS: Final = rb"[^/]+\.%b[^/]+/\." % tasks.QUEUE_PREFIX.encode()
 _TASK_BOOKKEEPING: Final = re.compile(_OF_TASKS + b"(?:%b)" % b"|".join((*tasks.BOOKKEEPING, TIMED)))
@@ -73,6 +76,7 @@ OF_QUEUE: Final = _after_name(
     WAITERS,
     _WAITER,
     PAUSE,
+    PLAIN_PAUSE,
     tasks.TENANTS,
     tasks.CRON + rb"[0-9a-f]{8}",
     tasks.VALUE + _ID,
@@ -93,6 +97,13 @@ def pause_key_of(key: bytes) -> bytes:
     app = apps.partition_of(key) or apps.app_of(key)
     is_of_tasks = app and key.startswith(apps.queues_prefix(app) + tasks.QUEUE_PREFIX.encode())
     return prefix_of(key) + PAUSE if is_of_tasks else b""
+
+
+def plain_pause_key_of(key: bytes, value: bytes) -> bytes:
+    """The key of a plain queue's pause, if the row is that pause or the record of an unfinished job. Otherwise b""."""
+    if (value == PAUSED or _RECORD.match(value)) and _UNFINISHED.match(key) and not pause_key_of(key):
+        return prefix_of(key) + PLAIN_PAUSE
+    return b""
 
 
 def tag_in_record(value: bytes) -> bytes:

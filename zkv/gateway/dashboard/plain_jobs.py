@@ -8,7 +8,7 @@ from zkv.core.client.concurrent_steps import concurrently
 from zkv.core.client.large_values.reads import get_header
 from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps, result_of
-from zkv.core.formats.queues import LEASE
+from zkv.core.formats.queues import LEASE, PLAIN_PAUSE
 from zkv.errors import CodecError, InvalidRequest
 from zkv.gateway.dashboard.dead_letters import listed_letter
 from zkv.gateway.dashboard.jobs import PAGE_JOBS
@@ -40,7 +40,7 @@ def plain_page(rows: QueueRows, state: str | None, cursor: str | None) -> Steps[
         if start >= span.end or state not in (None, *possible):
             continue
         front = yield from rows.front(Span(start, span.end), PAGE_JOBS)
-        records = [row for row in front.rows if not (span == rows.held and row[0].endswith(LEASE))]
+        records = [row for row in front.rows if not (span == rows.held and row[0].endswith((LEASE, PLAIN_PAUSE)))]
         jobs = yield from concurrently([_listed(rows, row, possible[0]) for row in records])
         if front.rows:
             items = [job for job in jobs if state in (None, job["state"])]

@@ -105,7 +105,7 @@ class Claims:
         """Read all held jobs and the first ready and delayed ones, whose keys are adjacent in this order.
 
         `wanted` is the number of ready jobs for which the first page leaves room. Of the held jobs, the result lists
-        only those without a lease row, as expired.
+        only those without a lease row, as expired. A paused queue shows no jobs.
         """
         rows, found, conditions = self._rows, list[ScanRow](), list[CheckRange]()
         start: bytes | None = rows.held.start
@@ -117,6 +117,8 @@ class Claims:
             start, rows_max = page.position, self._around.page_rows
         held = {row[0]: row for row in found if row[0] < rows.held.end}
         self._held_rows = len(held)
+        if rows.pause_key in held:
+            return Survey((), conditions=conditions[-CONDITIONS_MAX:])
         expired = [row for key, row in held.items() if not key.endswith(LEASE) and key + LEASE not in held]
         ready = [row for row in found if row[0].startswith(rows.ready.start)]
         timed = [row for row in found if row[0].startswith(rows.timed.start)]
@@ -144,6 +146,8 @@ class Claims:
             jobs[len(operations) - 1] = job
         if not operations:
             return []
+        if jobs:
+            operations.append(CheckVersion(rows.pause_key, 0))
         results, bodies = yield from rows.claim(operations, [job.record.id for job in jobs.values()])
         if results is None:
             return None

@@ -168,7 +168,7 @@ class WorkQueue[T]:
             ready += (yield from self._count(rows.subqueues)) - (
                 yield from self._count(rows.cancels, counts_empty=True)
             )
-        found = yield from rows.all_rows(rows.held)
+        found = [row for row in (yield from rows.all_rows(rows.held)) if row[0] != rows.pause_key]
         held, leases = sum([not key.endswith(LEASE) for key, _, _ in found]), len((yield from rows.leased(found)))
         dead = yield from self._count(rows.dead)
         return counts_of(ready=ready, timed=timed, due=due, held=held, leases=leases, dead=dead)

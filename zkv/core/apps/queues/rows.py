@@ -27,6 +27,7 @@ from zkv.core.formats.queues import (
     HELD,
     LEASE,
     PAUSE,
+    PLAIN_PAUSE,
     READY,
     TIMED,
     WAITERS,
@@ -149,7 +150,7 @@ class QueueRows:
             self._prefix = apps.queue_prefix(partition or app, ops.key_bytes(name))
         self.dead, self.held, self.ready, self.timed = map(self._span, (DEAD, HELD, READY, TIMED))
         self.waiters = self._prefix + WAITERS
-        self.pause_key = self._prefix + PAUSE
+        self.pause_key = self._prefix + PLAIN_PAUSE
         self._clock = self._prefix + CLOCK
 
     def body_key(self, job_id: str) -> bytes:

@@ -16,7 +16,7 @@ from zkv.core.client.scan import ScanRow
 from zkv.core.client.steps import Steps
 from zkv.core.client.transactions.transaction import TransactionBuffer
 from zkv.core.formats import apps, tasks
-from zkv.core.formats.queues import DELIMITER, READY
+from zkv.core.formats.queues import DELIMITER, PAUSE, READY
 from zkv.core.shard.atomic_batch import Append, AtomicOperation, CheckRange, PutWithTtl
 from zkv.core.shard.commands import Delete, Increment, Put
 from zkv.errors import CodecError
@@ -37,7 +37,7 @@ class TaskRows(QueueRows):
 
     def __init__(self, app: str, queue: str, partition: str = "") -> None:
         super().__init__(apps.TABLE, tasks.QUEUE_PREFIX + queue, app=app, partition=partition)
-        self.queue = queue
+        self.queue, self.pause_key = queue, self._prefix + PAUSE
         self.subqueues, self.wakeups, self.cancels = map(self._span, (tasks.SUBQUEUES, tasks.WAKEUP, tasks.CANCEL))
         self.workers, self.schedules = map(self._span, (tasks.WORKER, tasks.CRON))
         self.dates, self.order_key = self._span(tasks.DATES), self._prefix + tasks.ORDER

@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import msgspec
 
+from zkv.core.apps.queues.rows import QueueRows
 from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.apps.tasks import holds
 from zkv.core.apps.tasks.inventory import stored_queues
@@ -59,7 +60,7 @@ def obey_hold(rows: TaskRows) -> Steps[None]:
             return (yield from transaction.run_commit())
 
 
-def is_paused(rows: TaskRows) -> Steps[bool]:
+def is_paused(rows: QueueRows) -> Steps[bool]:
     """Read whether the queue is paused."""
     return (yield ops.get(rows.pause_key, table=rows.table)) is not None
 

@@ -176,9 +176,9 @@ def _set_aside(state: StoreState, name: Namespace, present: Row, saved: bytes) -
     return None
 
 
-def databases_in(rows: Iterable[SavedRow]) -> set[str]:
-    """The databases that have a name among the rows that a restore has held back. Those of tenants count as the app."""
-    names = [name for row in rows if (name := name_in_key(row.key))]
+def databases_in(keys: Iterable[bytes]) -> set[str]:
+    """The databases that have the row of a name among these keys. Those of tenants count as the app."""
+    names = filter(None, map(name_in_key, keys))
     return {tenants.app_of_database(name.partition(b"\0")[0].decode()) for name in names}
 
 

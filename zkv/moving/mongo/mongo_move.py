@@ -25,7 +25,7 @@ from zkv.moving.saved_state import SavedState
 REFUSED_MAX = 1_000  # documents of a collection that wait for another attempt
 _PROGRESS: Final = b"head"
 _PAGES_PER_POLL: Final = 10  # the stream is also read while copying, so the oplog need not hold all of that time
-_NO_STREAM: Final = "the source has no change stream: that needs a replica set or sharded cluster of MongoDB 6.0"
+_NO_STREAM: Final = "the source cannot be followed: that needs a replica set or sharded cluster of MongoDB 6.0"
 
 
 class MongoMove:

@@ -51,12 +51,13 @@ class Server:
         self._seen = self._goal = Timestamp(0, 0)
         try:
             with _translated():
-                hello = self._client.admin.command("isMaster")
+                hello, build = [self._client.admin.command(name) for name in ("isMaster", "buildInfo")]
         except ZkvError:
             self.close()
             raise
         self._is_router = hello.get("msg") == "isdbgrid"
-        self._has_uuids = hello["maxWireVersion"] >= _WIRE_6_0
+        # A zkv gateway finds no collection by its UUID, and its resume tokens do not show that a goal is reached.
+        self._has_uuids = hello["maxWireVersion"] >= _WIRE_6_0 and "zkv" not in build.get("storageEngines", ())
         self._has_stream = self._has_uuids and (self._is_router or "setName" in hello)
 
     def close(self) -> None:

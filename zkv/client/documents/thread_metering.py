@@ -24,9 +24,11 @@ class _Call:
             try:
                 outcome = function(), None
             except BaseException as error:
-                outcome = None, error if isinstance(error, Exception) else _not_waiting()
-                if not isinstance(error, Exception):  # such as KeyboardInterrupt, which concerns only this thread
-                    raise
+                if isinstance(error, Exception):  # the other thread raises it
+                    outcome = None, error
+                    return
+                outcome = None, _not_waiting()
+                raise  # such as KeyboardInterrupt, which concerns only this thread
             finally:
                 self.outcome.put(outcome)
 

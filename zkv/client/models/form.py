@@ -292,7 +292,7 @@ class ModelLens(FieldChecks):
 
     def without_nested_doubts(self, document: Document, shown: Document, paths: Iterable[str]) -> dict[str, Document]:
         """For each path at which a nested factory that can vary has filled `shown`, return it without that value."""
-        mapping, found = self._form.mapping, {}
+        mapping, found = self._form.mapping, dict[str, Document]()
         for path in paths:
             if names := varying_part(mapping, path):
                 lacking = with_stored(mapping.values(of_read=True), document, shown, mapping.shape, names, keeps=True)

@@ -96,7 +96,7 @@ FAULTS = (
         "restore ignores a failed write",
         "76",
         "an incomplete table replaces a complete one",
-        Edit("zkv/backup/row_writer.py", "self.failure = result\n", "pass\n"),
+        Edit("zkv/backup/row_writer.py", "self.failure = self.failure or errors[0]", "pass"),
         ("tests/backup/test_row_writer.py",),
     ),
     _fault(

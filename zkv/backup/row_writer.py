@@ -176,7 +176,8 @@ class RowWriter:
         elif isinstance(result, ZkvError):
             results = result.results or {rows[0].key: result}
             versions = {key: one.version for key, one in results.items() if isinstance(one, ConditionFailed)}
-            if errors := [one for key, one in results.items() if isinstance(one, ZkvError) and key not in versions]:
+            failures = [one for one in (result, *results.values()) if isinstance(one, ZkvError)]
+            if errors := [one for one in failures if not isinstance(one, ConditionFailed)]:
                 self.failure = self.failure or errors[0]
                 return
             self._unanswered.append(position)

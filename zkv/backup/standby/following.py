@@ -206,7 +206,8 @@ class Following:
             self._note(f"following after the point {shown_time(whole.point.name.time_ms)}")
 
     def _failed(self, standby: Standby, error: ZkvError | OSError) -> None:
-        if (problem := str(error)) != standby.problem:
+        is_superseded = self._has_begun and isinstance(error, NotServing)  # `_take` says by whom
+        if (problem := str(error)) != standby.problem and not is_superseded:
             self._note(f"zkv: cannot follow, trying again: {problem}")
         standby.problem = problem
         time.sleep(_RETRY_S)

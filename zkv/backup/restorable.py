@@ -98,11 +98,15 @@ class Choice:
     def require_no_later_point(self, archive: Archive) -> None:
         """Raise InvalidRequest if a restore of this backup would leave out a point of its cluster, in any log.
 
+        Unless a cluster was named, the present owner's points count too: it can have taken the location back.
         A point that lacks a file counts too, because only the operator may decide to do without it.
         """
         name, found = name_of(archive), Inventory(self._location)
         cluster = found.clusters.get(name, "")
-        points = timeline_of(self._location, ignored=found.ignored_by(cluster) if is_known(cluster) else ()).points
+        ignored = found.ignored_by(cluster) if is_known(cluster) else set()
+        if self._cluster is None:
+            ignored &= found.ignored_by(found.owner())
+        points = timeline_of(self._location, ignored=ignored).points
         backup = named(name)
         assert backup is not None
         first = next((one for one in points if one.base == name and one.parent == NO_PARENT), None)

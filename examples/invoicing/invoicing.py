@@ -89,6 +89,7 @@ async def refuse_unknown_tenant(request: Request, error: zkv.NoSuchTenant) -> JS
 
 
 @api.exception_handler(zkv.Conflict)
+@api.exception_handler(zkv.NotServing)
 @api.exception_handler(zkv.Overloaded)
 @api.exception_handler(zkv.Timeout)
 @api.exception_handler(zkv.Unavailable)

@@ -46,6 +46,7 @@ app = FastAPI(title="Shop")
 
 
 @app.exception_handler(zkv.Conflict)
+@app.exception_handler(zkv.NotServing)
 @app.exception_handler(zkv.Overloaded)
 @app.exception_handler(zkv.Timeout)
 @app.exception_handler(zkv.Unavailable)

@@ -35,7 +35,7 @@ SMALL = {
     "growth.reports": ("--documents 8000", ""),
     "growth.similar": ("--documents 100 --rounds 2", ""),
     "growth.restore_cpu": ("--rows 5000", ""),
-    "growth.rolling_upgrade": ("--mb 20 --missed-mb 2", ""),
+    "growth.rolling_upgrade": ("--mb 20 --missed-mb 2 --coordinators 1 --pause-s 0.5", ""),
     "growth.shop": ("DIRECTORY --rounds 5 --round-s 4 --orders 40", "growth"),
     "growth.tenant_spread": ("--nodes 6 --haste 8", "busiest|last change"),
     "growth.ttl_keys": ("--keys 20000", "rate of writes|memory|before their expiry"),

@@ -1,10 +1,10 @@
 """A rolling upgrade from the last release by the manual, under writes: `python -m tools.growth.rolling_upgrade`.
 
-Three coordinators, three nodes and two gateways of that release get 2 GB, half of it with long TTLs. Then each process
-restarts with this release. Meanwhile a Python client and a MongoDB driver write, rows with short TTLs expire, and an
-app of each release places orders, with receipts in tenants and under a text index. Workers of both releases serve that
-app and a plain queue, until the upgrade is finished. No write may be refused. At the end, each row, TTL, order, receipt
-and job is checked.
+Three coordinators, three nodes and two gateways of that release get 2 GB, half of it with long TTLs. Then they and a
+continuous backup are upgraded, taken back, and upgraded again. Meanwhile a Python client and a MongoDB driver write,
+rows with short TTLs expire, and an app of each release places orders and searches their receipts in tenants. Workers of
+both releases serve that app and a plain queue, until the upgrade is finished. No write may be refused. At the end, each
+row, TTL, order, receipt and job is checked, in the cluster and in a restore of the backup's last point.
 """
 
 import os
@@ -27,11 +27,15 @@ from tests.cluster.waits import wait_until
 from tests.processes import importing_from_cwd
 from tools.growth import upgrade_app
 from tools.harness import Bench, benchmark
+from zkv.backup.locations import open_location
+from zkv.backup.points.stored import timeline_of
+from zkv.backup.points.timeline import PointName
 from zkv.core.client import operations as ops
 from zkv.testing.checkers.expiry import ROUNDING_NS
 from zkv.testing.gateway import replica_set_uri
 
 _WAIT_S = 600
+_CALLS = 4  # of each load after each step, so that the programs of both releases place orders
 _LONG_TTL_S = 86_400
 _LATE_S_MAX = 60  # by how much failovers may extend a TTL
 _ROUNDING_S = ROUNDING_NS / 1e9
@@ -55,12 +59,12 @@ class Batches:
             self._client.mput(self._batch(number), ttl_s=_LONG_TTL_S if number % 2 else None, timeout_s=timeout_s)
             self.sent_s.append(sent_s)
 
-    def count_wrong(self) -> int:
+    def count_wrong(self, client: zkv.Client) -> int:
         """Return the number of written rows that are lost, or have another value or TTL."""
         wrong = 0
         for number in range(len(self.sent_s)):
             rows = self._batch(number)
-            reads = [self._client.ask(ops.get_entry(key), timeout_s=_WAIT_S) for key in rows]
+            reads = [client.ask(ops.get_entry(key), timeout_s=_WAIT_S) for key in rows]
             for read, value in zip(reads, rows.values(), strict=True):
                 entry = read.result()
                 wrong += entry is None or entry.value != value or not self._is_right_ttl(number, entry.ttl_s)
@@ -124,10 +128,10 @@ class Jobs:
         before = self.by_release()
         wait_until(lambda: all(done > before[one] for one, done in self.by_release().items()), "both workers work")
 
-    def count_wrong(self) -> int:
+    def count_wrong(self, client: zkv.Client) -> int:
         """Wait for the last job, and return the number of jobs that were not counted exactly once."""
-        wait_until(lambda: not any(self._queue.counts()._replace(dead=0)), "all jobs end", within_s=_WAIT_S)
-        counts = self._client.mget([f"job/{number}" for number in range(self.queued)], timeout_s=_WAIT_S)
+        wait_until(lambda: not any(client.queue("upgrade").counts()._replace(dead=0)), "all jobs end", within_s=_WAIT_S)
+        counts = client.mget([f"job/{number}" for number in range(self.queued)], timeout_s=_WAIT_S)
         return sum(count != b"1" for count in counts.values())
 
 
@@ -187,7 +191,8 @@ class Orders:
             wait_until(lambda: not receipts.count_documents({"sent": 0}), "all receipts are sent", within_s=_WAIT_S)
             return (
                 sorted((one.number, one.sent) for one in receipts.find()) == [(number, 1) for number in numbers]
-                and receipts.search("sent").count() == len(numbers)
+                and receipts.search("off sent").count() == len(numbers)
+                and not receipts.search("not sent").count()  # only a rebuilt index has the stop words
                 and not receipts.count_documents({"$text": {"$search": "waiting"}})
                 and all([one.number for one in receipts.find({"$text": {"$search": f"n{n}x"}})] == [n] for n in numbers)
             )
@@ -200,14 +205,35 @@ def start_in(directory: Path, *command: str, pipe: int | None = None) -> subproc
 
 
 @contextmanager
-def worker(directory: Path, *arguments: str) -> Iterator[None]:
-    """Run a worker of the release in this directory."""
-    with start_in(directory, *_ZKV, "worker", *arguments) as process:
+def service(directory: Path, *words: str) -> Iterator[None]:
+    """Run a command of the release in this directory, until the block ends."""
+    with start_in(directory, *_ZKV, *words) as process:
         try:
             yield
         finally:
             process.terminate()
-    assert process.returncode == 0, f"the worker in {directory} has ended with {process.returncode}"
+    assert process.returncode == 0, f"`zkv {words[0]}` in {directory} has ended with {process.returncode}"
+
+
+class Backup(ExitStack):
+    """A continuous backup in the directory `location`, whose process changes its release."""
+
+    def __init__(self, location: Path) -> None:
+        super().__init__()
+        self.location = f"{location}/"
+
+    def restart(self, directory: Path) -> None:
+        """Continue with the release in this directory."""
+        self.close()
+        self.enter_context(service(directory, "backups", "follow", self.location))
+        self.wait_for_point()
+
+    def wait_for_point(self) -> list[PointName]:
+        """Wait for a point with all writes so far, and return all points."""
+        now_ms, points = time.time() * 1_000, lambda: timeline_of(open_location(self.location)).restorable
+        # The first point with a later time can have begun before this call.
+        wait_until(lambda: sum(one.time_ms > now_ms for one in points()) > 1, "a point is saved", within_s=_WAIT_S)
+        return points()
 
 
 def run_command(*words: str) -> None:
@@ -215,25 +241,30 @@ def run_command(*words: str) -> None:
     subprocess.run([*_ZKV, *words], cwd=ROOT, check=True)
 
 
-def upgrade_all(cluster: ReleasedCluster, bulk: Batches, missed_mb: int, wait_for_loads: Callable[[], None]) -> None:
-    """Upgrade each process. The loads must continue before and after each step."""
-    wait_for_loads()
-    for name in (*cluster.names, *GATEWAYS):
+def restart_all(cluster: ReleasedCluster, bulk: Batches, missed_mb: int, wait_for_loads: Callable[[], None]) -> None:
+    """Upgrade each process, or take each back if all are upgraded. The loads must continue after each step."""
+    names, goes_back = (*cluster.names, *GATEWAYS), not cluster.old
+    for name in reversed(names) if goes_back else names:
         began_s = time.monotonic()
         cluster.terminate(name)
         bulk.write(missed_mb if name.startswith("node") else 1)
-        cluster.start_upgraded(name)
+        cluster.old ^= {name}
+        cluster.start(name)
         run_command("health", "--wait", str(_WAIT_S))
         wait_for_loads()
-        print(f"{name} is upgraded after {time.monotonic() - began_s:.0f} s", flush=True)
-    run_command("migrate", upgrade_app.__name__)
-    wait_for_loads()
+        print(f"{name} is {'back' if goes_back else 'upgraded'} after {time.monotonic() - began_s:.0f} s", flush=True)
 
 
 @benchmark
-def measure(bench: Bench, mb: int = 2_000, missed_mb: Annotated[int, "written while each node is down"] = 20) -> None:
+def measure(
+    bench: Bench,
+    mb: int = 2_000,
+    missed_mb: Annotated[int, "written while each node is down"] = 20,
+    coordinators: int = 3,
+    pause_s: Annotated[float, "between two calls of each load"] = 0.05,
+) -> None:
     """Fill and upgrade the cluster, and check what the loads have written."""
-    cluster = bench.enter(ReleasedCluster(extract_release(LAST_RELEASE, bench.directory()), coordinators=3))
+    cluster = bench.enter(ReleasedCluster(extract_release(LAST_RELEASE, bench.directory()), coordinators=coordinators))
     os.environ["ZKV_ADDRESS"] = ",".join(cluster.addresses())  # for the commands, the workers and the app
     stack = bench.stack
     client = stack.enter_context(cluster.client())
@@ -244,22 +275,34 @@ def measure(bench: Bench, mb: int = 2_000, missed_mb: Annotated[int, "written wh
     notes = stack.enter_context(pymongo.MongoClient[dict[str, object]](url)).upgrade.notes
     bulk.write(mb, _WAIT_S)
     run_command("health", "--wait", str(_WAIT_S))
+    backup = stack.enter_context(Backup(bench.directory()))
+    backup.restart(cluster.code)
     programs, of_last_release = [], stack.enter_context(ExitStack())
     for release, running in ((cluster.code, of_last_release), (ROOT, stack)):
-        running.enter_context(worker(release, "tools.growth.upgrade_job:count", "--queue", "upgrade"))
-        running.enter_context(worker(release, upgrade_app.__name__))
+        running.enter_context(service(release, "worker", "tools.growth.upgrade_job:count", "--queue", "upgrade"))
+        running.enter_context(service(release, "worker", upgrade_app.__name__))
         program = start_in(release, sys.executable, "-m", upgrade_app.__name__, pipe=subprocess.PIPE)
         programs.append(running.enter_context(program))
-    inserts, orders = Load(lambda: notes.insert_one({})), Orders(programs)
-    loads = [inserts, Load(small.write), Load(expiring.write, 0.1), Load(jobs.put, 0.1), Load(orders.place, 0.1)]
+    inserts, orders = Load(lambda: notes.insert_one({}), pause_s), Orders(programs)
+    loads = [inserts, *(Load(call, pause_s) for call in (small.write, expiring.write, jobs.put, orders.place))]
 
     def wait_for_loads() -> None:
-        for load in loads:
-            load.wait_for_progress()
+        for load, before in [(load, load.done) for load in loads]:
+            load.wait_for_progress(before + _CALLS - load.done)
         jobs.wait_for_both_workers()
 
+    def upgrade() -> None:
+        wait_for_loads()
+        restart_all(cluster, bulk, missed_mb, wait_for_loads)
+        run_command("migrate", upgrade_app.__name__)
+        backup.restart(ROOT)
+
     try:
-        upgrade_all(cluster, bulk, missed_mb, wait_for_loads)
+        upgrade()
+        backup.restart(cluster.code)
+        restart_all(cluster, bulk, missed_mb, wait_for_loads)
+        subprocess.run(cluster.released("backups", "verify", backup.location), check=True)
+        upgrade()
         orders.leave_out(programs[0])
         of_last_release.close()
         for command in (("upgrade", "finish"), ("migrate", upgrade_app.__name__)):
@@ -270,12 +313,24 @@ def measure(bench: Bench, mb: int = 2_000, missed_mb: Annotated[int, "written wh
         for load in loads:
             load.stop()
     wait_until(lambda: not expiring.count_left(), "all short TTLs expire", within_s=max(_SHORT_TTLS_S) + _LATE_S_MAX)
-    refused, late_s = [error for load in loads for error in load.errors], expiring.late_s
-    wrong, documents = bulk.count_wrong() + small.count_wrong(), len(list(notes.find()))
-    miscounted, batches = jobs.count_wrong(), f"{len(bulk.sent_s):,} batches of 1 MB, {len(small.sent_s):,} small ones"
-    bench.none("refused writes", refused)
-    bench.holds(f"documents: {documents:,} of {inserts.done:,}", documents == inserts.done)
-    bench.at_most(f"rows with a wrong value or TTL, in {batches}", wrong, 0)
+    late_s = expiring.late_s
+    bench.none("refused writes", [error for load in loads for error in load.errors])
     bench.at_least(f"least delay of {len(late_s):,} short TTLs, up to {max(late_s):.1f} s", min(late_s), -_ROUNDING_S)
-    bench.at_most(f"jobs not counted once, of {jobs.by_release()}", miscounted, 0)
-    orders.judge(bench)
+
+    def judge(client: zkv.Client) -> None:
+        documents = len(list(client.documents("upgrade").notes.find()))
+        bench.holds(f"documents: {documents:,} of {inserts.done:,}", documents == inserts.done)
+        wrong = bulk.count_wrong(client) + small.count_wrong(client)
+        batches = f"{len(bulk.sent_s):,} batches of 1 MB, {len(small.sent_s):,} small ones"
+        bench.at_most(f"rows with a wrong value or TTL, in {batches}", wrong, 0)
+        bench.at_most(f"jobs not counted once, of {jobs.by_release()}", jobs.count_wrong(client), 0)
+        orders.judge(bench)
+
+    judge(client)
+    points = backup.wait_for_point()
+    backup.close()
+    bench.at_most(f"full backups for the {len(points):,} points of both releases", len({one.base for one in points}), 1)
+    restored = bench.cluster(nodes=1)
+    os.environ["ZKV_ADDRESS"] = restored.address
+    run_command("restore", backup.location, "--to", "latest", "--pause-tasks")
+    judge(bench.client(restored))

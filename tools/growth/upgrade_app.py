@@ -1,7 +1,7 @@
 """The app of `rolling_upgrade`. Programs and workers of the last release import this module too.
 
 As a program, it places an order for each number on its input, and then prints the cached count of all orders.
-Each order has a receipt in one of the tenants, under a text index.
+Each order has a receipt in one of the tenants, under a text index. The program finds the last two by a search.
 """
 
 import sys
@@ -43,7 +43,8 @@ def confirm(txn: zkv.Transaction, number: int) -> None:
 @app.task(name="send", per_tenant=True)
 def send(txn: zkv.Transaction, number: int) -> None:
     """Count this job in the receipt, and change its indexed text."""
-    receipts.within(txn).update_one({"number": number}, {"$inc": {"sent": 1}, "$set": {"text": f"sent n{number}x"}})
+    change = {"$inc": {"sent": 1}, "$set": {"text": f"sent off n{number}x"}}
+    receipts.within(txn).update_one({"number": number}, change)
 
 
 @app.memoize(ttl_s=86_400, name="count_orders")
@@ -64,11 +65,20 @@ def place(number: int, txn: zkv.Transaction) -> None:
     count_orders.within(txn).invalidate()
     app.tenants.within(txn).create(tenant_of(number))
     with app.tenant(tenant_of(number)):
-        receipts.within(txn).insert_one(Receipt(number, "waiting"))
+        receipts.within(txn).insert_one(Receipt(number, f"waiting n{number}x"))
         send.within(txn).enqueue(number)
 
 
+def require_found(number: int) -> None:
+    """Search for the receipt of an order, while its job may change the text."""
+    with app.tenant(tenant_of(number)):
+        found = [one.number for one in receipts.search(f"n{number}x")]
+    assert found == [number], f"{zkv.__version__} finds the receipts {found} for the order {number}"
+
+
 if __name__ == "__main__":
-    for line in sys.stdin:
-        app.transact(partial(place, int(line)))
+    for placed in map(int, sys.stdin):
+        app.transact(partial(place, placed))
+        require_found(placed)
+        require_found(max(placed - 1, 0))
         print(count_orders(), flush=True)

@@ -15,9 +15,9 @@ from zkv.cli.files.file_kinds import FileFormat, format_to_write
 from zkv.cli.files.import_documents import TenantOption, collection_of, require_documents_for
 from zkv.cli.files.import_rows import TIMEOUT_S
 from zkv.cli.render import note
+from zkv.client import runners
 from zkv.client.future import ResultFuture
 from zkv.client.queues.blocking import surroundings
-from zkv.client.runners import run
 from zkv.core.apps.tasks.cluster_time import ClusterTime
 from zkv.core.client.request import READ, WITH_TTL, KeyRequest
 from zkv.core.client.scan import Scan, ScanPage
@@ -170,7 +170,7 @@ def _cells(row: _Row) -> list[tuple[str, str]]:
 
 def _exact_documents(client: zkv.Client, database: str, collection: str) -> Iterator[Document]:
     """Yield the documents with the parts that `find` would convert, such as symbols."""
-    from zkv.client.documents.blocking import new_store
+    from zkv.client.documents.blocking import new_store, run
     from zkv.documents.store.layout.collection import Namespace
     from zkv.documents.store.layout.exact_bson import exact_documents
 
@@ -213,7 +213,7 @@ def _rows(client: zkv.Client, table: str, prefix: bytes | None, *, with_ttls: bo
 
     def expiry_ms(asked_ms: int, ttl_ms: int) -> int:
         """A TTL counts from before the request, so that no row gets a later time than it has."""
-        return (time.known_ms() or run(client.ask, time.read_ms())) - now_ms() + asked_ms + ttl_ms
+        return (time.known_ms() or runners.run(client.ask, time.read_ms())) - now_ms() + asked_ms + ttl_ms
 
     def ask() -> tuple[int, ResultFuture[ScanPage]] | None:
         request = scan.next_request(wants_ttls=with_ttls)

@@ -7,8 +7,10 @@ from typing import Any
 import pytest
 
 from zkv.backup.format import ArchivedTable, Header
-from zkv.backup.obstacles import TableSize, require_disk_space, require_finished
+from zkv.backup.obstacles import TableSize, require_disk_space, require_finished, require_pauses
 from zkv.backup.restoring import Restore
+from zkv.core.apps.queues.rows import QueueRows
+from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.protocol.versions import PROTOCOL_VERSION
 from zkv.core.shardmap.messages import MapSnapshot, Partitioner, with_finished
 from zkv.errors import NotPossible
@@ -80,3 +82,15 @@ def test_backup_of_a_finished_cluster_waits_for_the_finish() -> None:
         Restore(client, SimpleNamespace(header=header), 1, replace=False)
     require_finished(with_finished(unfinished, PROTOCOL_VERSION), header)
     require_finished(unfinished, Header(1, 1, ()))
+
+
+@pytest.mark.rule(28)
+@pytest.mark.parametrize("is_of_app", [False, True])
+def test_pause_of_a_plain_queue_waits_for_the_finish(is_of_app: bool) -> None:
+    unfinished, key = MapSnapshot(1, 1, 1, (), (), (), (), ()), QueueRows("queues", "mail").pause_key
+    client: Any = SimpleNamespace(shard_map=lambda: unfinished)
+    pauses, apps = ([], [SimpleNamespace(pauses=[key])]) if is_of_app else ([("queues", key)], [])
+    with pytest.raises(NotPossible, match="pauses of plain queues"):
+        Restore(client, SimpleNamespace(header=Header(1, 1, ()), pauses=pauses, apps=apps), 1, replace=False)
+    require_pauses(with_finished(unfinished, PROTOCOL_VERSION), [key])
+    require_pauses(unfinished, [TaskRows("shop", "default").pause_key])

@@ -7,7 +7,8 @@ import pytest
 
 from zkv.backup.row_writer import RowWriter
 from zkv.cli.main import run
-from zkv.core.formats.queues import pause_key_of
+from zkv.core.apps.queues.task_rows import TaskRows
+from zkv.core.formats.queues import PAUSED, pause_key_of, plain_pause_key_of
 from zkv.testing import Cluster, run_jobs
 
 pytestmark = pytest.mark.cluster
@@ -94,3 +95,24 @@ def test_plain_queues_of_another_cluster_need_a_choice_and_wait(
             assert queue.claim(timeout_s=10).value == "first"
         client.drop_table("queues")
         client.drop_table("documents")
+
+
+def test_queue_of_a_running_worker_is_paused_although_the_backup_lacks_it(single: Cluster, tmp_path: Path) -> None:
+    """Such a worker does not read the app's hold again."""
+
+    def mail() -> None: ...
+
+    options = [str(tmp_path / "saved"), "--address", single.address]
+    with single.client(timeout_s=30) as client:
+        client.documents("shop").customers.insert_one({})
+        assert run(["backup", *options]) == 0
+        shop = client.app("shop")
+        shop.task(mail).enqueue()
+        assert run(["restore", *options, "--replace", "--pause-tasks"]) == 0
+        assert client.get(TaskRows("shop", "default").pause_key, table="documents") == PAUSED
+        client.drop_table("documents")
+
+
+def test_row_that_only_resembles_a_pause_is_no_queue() -> None:
+    assert plain_pause_key_of(b"printer/ready/state", PAUSED) == b""
+    assert plain_pause_key_of(b"mail/held/paused", PAUSED) == b"mail/held/paused"

@@ -1,12 +1,18 @@
 """A restore without --replace destroys no write that clients make while it runs (rule 94)."""
 
+from functools import partial
+
+import pymongo
 import pytest
 import redis
 
 from zkv import limits
 from zkv.backup.restoring import Restore
+from zkv.backup.row_writer import RowWriter
 from zkv.cli.main import run
 from zkv.core.protocol.new_forms import NewForm
+from zkv.errors import ZkvError
+from zkv.gateway.redis.model.tables import CHANNELS_TABLE
 from zkv.testing import Cluster
 
 pytestmark = pytest.mark.cluster
@@ -73,3 +79,36 @@ def test_collection_and_redis_key_stay_but_a_watch_hides_no_saved_key(cluster, t
         assert [list(shop[one].find()) for one in (aside, name)] == [[{"_id": "new"}], [{"_id": "saved"}]]
     errors = capsys.readouterr().err
     assert (f"is in shop.{aside}" in errors, "1 saved row of redis-0" in errors) == (True, True)
+
+
+def test_row_that_is_gone_again_keeps_no_saved_row_out(cluster, tmp_path, monkeypatch):
+    """So it is with the marker of a Redis watch, which a gateway can delete at any time."""
+
+    def delete_and_answer(writer, *arguments, done=RowWriter._done):
+        if isinstance(arguments[-1], ZkvError):
+            client.delete("key", table="brief")
+        done(writer, *arguments)
+
+    monkeypatch.setattr(RowWriter, "_done", delete_and_answer)
+    with cluster.client(timeout_s=30) as client:
+        client.create_table("brief")
+        client.put("key", "saved", table="brief")
+        write = partial(client.put, "key", "new", table="brief")
+        code = restore_around(cluster, monkeypatch, tmp_path / "a", ["brief"], write)
+        assert (code, client.get("key", table="brief")) == (0, b"saved")
+
+
+@pytest.mark.slow
+def test_idle_gateway_is_no_obstacle_and_gets_no_saved_message(tmp_path):
+    path = str(tmp_path / "a")
+    with Cluster(nodes=1, gateways=1) as saved, saved.client(timeout_s=30) as client:
+        client.documents("shop").orders.insert_one({"_id": 1})
+        client.create_table(CHANNELS_TABLE, "range", delimiter=b"/", if_not_exists=True)
+        client.put("messages/", b"", table=CHANNELS_TABLE)
+        assert run(["backup", path, "--address", saved.address]) == 0
+    with Cluster(nodes=1) as new, new.client(timeout_s=30) as client, pymongo.MongoClient(new.mongo_uri) as driver:
+        assert driver.shop.orders.find_one() is None
+        with redis.Redis.from_url(new.redis_url) as keys:
+            keys.publish("news", "the gateway has joined")
+        assert run(["restore", path, "--address", new.address]) == 0
+        assert (driver.shop.orders.find_one(), client.get("messages/", table=CHANNELS_TABLE)) == ({"_id": 1}, None)

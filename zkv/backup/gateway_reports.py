@@ -13,17 +13,30 @@ import msgspec
 import zkv
 from zkv.backup.format import ArchivedRow, ArchivedTable
 from zkv.client.runners import run
+from zkv.core.formats.redis import REDIS_CHANNELS
 from zkv.documents.store.layout import keys
 from zkv.errors import ZkvError
 from zkv.monitoring import gateways
 
-_MEMBERS = {keys.TABLE: (keys.GATEWAYS,), gateways.TABLE: (b"cluster/", b"sentinel/")}
+_MEMBERS = {keys.TABLE: (keys.GATEWAYS,), gateways.TABLE: (b"cluster/", b"sentinel/"), REDIS_CHANNELS: (b"gateways/",)}
+TABLES = frozenset(_MEMBERS)
+_LAST_MESSAGE = REDIS_CHANNELS, b"messages/"  # subscribers would get it again
 
 
 def describes_gateway(table: ArchivedTable, row: ArchivedRow) -> bool:
-    """Whether a saved row is a report, or an address by which drivers would be sent to the saved cluster."""
+    """Whether a saved row is a report, a message, or an address by which drivers would be sent to the saved cluster."""
     prefixes = _MEMBERS.get(table.name, ()) if table.delimiter and row.ttl_ms else ()  # a program can use these names
-    return gateways.is_report(table.name, row.key) or row.key.startswith(prefixes)
+    return _is_note(table.name, row.key) or row.key.startswith(prefixes)
+
+
+def _is_note(table: str, key: bytes) -> bool:
+    return gateways.is_report(table, key) or (table, key) == _LAST_MESSAGE
+
+
+def has_data(client: zkv.Client, table: str) -> bool:
+    """Whether a table has other rows than those that an idle gateway writes. It waits until the map has the table."""
+    keys = (key for limit in (1, None) for key, _ in client.scan(table=table, limit=limit))  # one row usually decides
+    return any(not (_is_note(table, key) or key.startswith(_MEMBERS.get(table, ()))) for key in keys)
 
 
 @contextmanager

@@ -14,7 +14,8 @@ import msgspec
 import zkv
 from zkv import limits
 from zkv.backup.format import ArchivedTable, Content, Header, PieceSize, bytes_in
-from zkv.core.protocol.new_forms import NewForm
+from zkv.core.formats.queues import PLAIN_PAUSE
+from zkv.core.protocol.new_forms import PLAIN_PAUSES, NewForm
 from zkv.core.protocol.quotas import Quota
 from zkv.core.raft.quorum import majority
 from zkv.core.shard.descriptor import ShardDescriptor, ShardState
@@ -56,6 +57,12 @@ class TableSize:
 def require_finished(shard_map: MapSnapshot, header: Header) -> None:
     """Raise NotPossible if the backup can have forms that the cluster may not store yet (rule 28)."""
     NewForm(header.finished, "the restore of this backup").require(finished_in(shard_map))
+
+
+def require_pauses(shard_map: MapSnapshot, keys: Iterable[bytes]) -> None:
+    """Raise NotPossible if the cluster may not store one of the pauses with these keys yet (rule 28)."""
+    if any(key.endswith(PLAIN_PAUSE) for key in keys):
+        PLAIN_PAUSES.require(finished_in(shard_map))
 
 
 def require_quotas(quotas: Iterable[Quota], sizes: Mapping[str, TableSize]) -> None:

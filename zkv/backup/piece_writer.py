@@ -16,16 +16,15 @@ from typing import Final
 
 from msgspec import Struct, field
 
+from zkv.backup import gateway_reports
 from zkv.backup.ageing import Ageing
 from zkv.backup.cached_results import ResultDigests
 from zkv.backup.format import ArchivedRow, ArchivedTable, Content, LargePart, Rows, rows_in
-from zkv.backup.gateway_reports import describes_gateway
 from zkv.backup.page_order import PageOrder
 from zkv.backup.queues import QueueChanges
 from zkv.backup.row_writer import RowWriter
 from zkv.documents.store.layout.keys import TABLE as DOCUMENTS
 from zkv.documents.store.operations.restores import SavedRow, follows_pieces, is_restored_last
-from zkv.monitoring import gateways
 
 _ROWS_AT_A_TIME: Final = 100
 
@@ -114,8 +113,8 @@ class PieceWriter:
             self._writer.write_part(table.name, piece)
             return
         rows = list(piece.rows)
-        if table.name in (DOCUMENTS, gateways.TABLE):
-            rows = [row for row in rows if not describes_gateway(table, row)]
+        if table.name in gateway_reports.TABLES:
+            rows = [row for row in rows if not gateway_reports.describes_gateway(table, row)]
         rows = self._queues.adjusted(table.name, rows)
         self._sample(table.name, rows)
         self._writer.write(table.name, rows)

@@ -28,6 +28,7 @@ from zkv.backup.format import (
     TenantHeader,
     rows_in,
 )
+from zkv.backup.gateway_reports import has_data
 from zkv.backup.journal import Journal, Plan, TakenOver
 from zkv.backup.obstacles import TableSize
 from zkv.backup.piece_writer import PieceWriter, Written, write_all
@@ -43,8 +44,10 @@ from zkv.backup.tenant_writer import ChosenTenant, TenantWriter
 from zkv.backup.users import has_users, restore_access
 from zkv.client.callback_client import CallbackClient
 from zkv.client.documents import blocking as documents
+from zkv.core.apps.queues.task_rows import TaskRows
 from zkv.core.apps.start import AppStart, create_documents_table
 from zkv.core.apps.tasks import holds
+from zkv.core.apps.tasks.inventory import stored_queues
 from zkv.core.apps.tenants.tenant import Tenant
 from zkv.core.formats import tenant_spellings
 from zkv.core.formats.apps import app_prefix
@@ -65,7 +68,6 @@ from zkv.documents.store.operations.restores import (
     rows_to_restore,
 )
 from zkv.errors import AccessDeniedError, NoSuchTable, NotPossible, OutOfDiskSpace, TableExists, ZkvError
-from zkv.monitoring import gateways
 from zkv.net import machine
 from zkv.net.machine import now_ms
 
@@ -200,6 +202,8 @@ class Restore:
         self._client, self._checked, self._timeout_s, self._replace = client, checked, timeout_s, replace
         shard_map = client.shard_map()
         obstacles.require_finished(shard_map, checked.header)
+        of_apps = [key for app in checked.apps for key in app.pauses]
+        obstacles.require_pauses(shard_map, [*map(itemgetter(1), checked.pauses), *of_apps])
         existing = {info.name for info in shard_map.tables}
         present = [table for table in checked.tables.values() if table.name in existing]
         self._usable = {table.name for table in present if not replace and self._is_usable(table)}
@@ -378,10 +382,8 @@ class Restore:
         writer.whole_tables = {table.name for table in self._checked.tables.values()}
         writer.guarded_tables = set() if self._replace else writer.whole_tables
         self._pause(writer, self._checked.pauses)
-        if DOCUMENTS in writer.whole_tables:
-            write_all(
-                writer, DOCUMENTS, [ArchivedRow(hold_key(app), holds.ALL, 0, 0) for app in self._checked.held_apps]
-            )
+        if self._staged is None:
+            self._hold_apps(writer)
         with self._collections.temporary(), self._tenants.loading():
             last = self._write_before_catalogue(archive, writer, report)
             rows = self._written.rows
@@ -390,6 +392,7 @@ class Restore:
             if self._staged is not None and not writer.stops:
                 catalogue = [ArchivedRow(key, value, 0, ttl_ms) for key, value, ttl_ms in rows_to_restore(last)]
                 write_all(writer, DOCUMENTS, catalogue)
+                self._hold_apps(writer)
             if self._replace and not writer.stops:
                 self._apps.clear(self._checked.collections, self._renew)
             rows += self._write_apps(archive, writer, results=True)
@@ -453,6 +456,14 @@ class Restore:
     def _pause(self, writer: RowWriter, pauses: set[tuple[str, bytes]]) -> None:
         for table, some in groupby(sorted(pauses), itemgetter(0)):
             write_all(writer, table, [ArchivedRow(key, PAUSED, 0, 0) for _, key in some])
+
+    def _hold_apps(self, writer: RowWriter) -> None:
+        """Write the holds of a whole table. Pause the present queues too, whose workers have read the hold already."""
+        apps = sorted(self._checked.held_apps) if DOCUMENTS in writer.whole_tables else []
+        write_all(writer, DOCUMENTS, [ArchivedRow(hold_key(app), holds.ALL, 0, 0) for app in apps])
+        with suppress(NoSuchTable):
+            found = [TaskRows(app, one) for app in apps for one in documents.run(self._client.ask, stored_queues(app))]
+            self._pause(writer, {(DOCUMENTS, rows.pause_key) for rows in found})
 
     def _show(self, catalogue: list[SavedRow]) -> None:
         """Show the written tables and collections to clients, and delete the cached results that this outdates."""
@@ -592,10 +603,9 @@ class Restore:
     def _is_usable(self, table: ArchivedTable) -> bool:
         """Return whether the existing table is empty and has the saved partitioner and delimiter.
 
-        The reports of gateways do not count as rows. The numbers of replicas and shards are not compared.
+        The rows of idle gateways do not count. The numbers of replicas and shards are not compared.
         """
-        rows = self._client.scan(table=table.name, limit=None if table.name == gateways.TABLE else 1)
-        if any(not gateways.is_report(table.name, key) for key, _ in rows):  # waits until the map has the table
+        if has_data(self._client, table.name):
             return False
         info = next(info for info in self._client.shard_map().tables if info.name == table.name)
         return (info.partitioner, info.delimiter) == (table.partitioner, table.delimiter)

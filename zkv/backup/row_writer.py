@@ -187,7 +187,10 @@ class RowWriter:
     def _compare(
         self, position: int, table: str, rows: _Rows, versions: Mapping[bytes, int | None], found: Any
     ) -> None:
-        """Count the rows that were not stored, unless an earlier attempt has. The marker of a Redis watch gives way."""
+        """Count the rows that were not stored, unless an earlier attempt has stored them.
+
+        A row is sent again if its key is free by now, or has only the marker of a Redis watch.
+        """
         self._unanswered.remove(position)
         if isinstance(found, ZkvError):
             self.failure = self.failure or found
@@ -195,8 +198,8 @@ class RowWriter:
         layout = layout_of(table, DELIMITER)
         for row in rows:
             present = found[row.key]
-            if isinstance(present, bytes) and layout.is_marker(row.key, present):
-                self._send(table, [_put(table, row, versions[row.key] or 0)], [row], position)
+            if present is None or (isinstance(present, bytes) and layout.is_marker(row.key, present)):
+                self._send(table, [_put(table, row, (versions[row.key] or 0) if present else 0)], [row], position)
             elif table != DOCUMENTS and _outline(present) != _outline(row.value):
                 self.left_out[table] += not (isinstance(present, bytes) and layout.is_bookkeeping(row.key, present))
 

@@ -101,9 +101,10 @@ def pause_key_of(key: bytes) -> bytes:
 
 def plain_pause_key_of(key: bytes, value: bytes) -> bytes:
     """The key of a plain queue's pause, if the row is that pause or the record of an unfinished job. Otherwise b""."""
-    if (value == PAUSED or _RECORD.match(value)) and _UNFINISHED.match(key) and not pause_key_of(key):
-        return prefix_of(key) + PLAIN_PAUSE
-    return b""
+    if not _UNFINISHED.match(key) or pause_key_of(key):
+        return b""
+    pause = prefix_of(key) + PLAIN_PAUSE
+    return pause if (key, value) == (pause, PAUSED) or _RECORD.match(value) else b""
 
 
 def tag_in_record(value: bytes) -> bytes:

@@ -10,6 +10,7 @@ import msgspec
 from zkv.core.formats.layout import Layout, Weight
 
 _DATABASE: Final = re.compile(r"redis-(\d|1[0-5])")
+REDIS_CHANNELS: Final = "redis-channels"  # the table through which gateways pass messages
 REDIS_KIND_AT: Final = 5  # in a key, after the hash slot
 REDIS_METADATA: Final = 104  # the kind "h"
 REDIS_PAGE: Final = 112  # the kind "p"

@@ -5,14 +5,14 @@ from typing import Final
 from zkv.core.formats.documents import DOCUMENTS, DocumentLayout
 from zkv.core.formats.layout import Layout
 from zkv.core.formats.queues import DELIMITER, QueueLayout
-from zkv.core.formats.redis import RedisLayout, is_redis_database
+from zkv.core.formats.redis import REDIS_CHANNELS, RedisLayout, is_redis_database
 from zkv.core.staged_names import final_name
 
 _NEVER_EVICTED: Final = {
     DOCUMENTS: "documents and their index entries, and the rows of apps",
     "http-requests": "the outcomes of requests with an Idempotency-Key",
     "redis-16": "Redis's scripts and functions",
-    "redis-channels": "the addresses of gateways",
+    REDIS_CHANNELS: "the addresses of gateways",
 }
 _GATEWAY_ROWS: Final[dict[str, tuple[bytes, ...]]] = {
     "gateway-settings": (b"cluster/", b"sentinel/", b"status/", b"sweeper/", b"used/"),

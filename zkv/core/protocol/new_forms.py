@@ -60,6 +60,9 @@ NEW_BLOCKS: Final = NewForm(11, "compressed or conditional blocks in restores")
 # The last release takes such a grant for no right. See `access.tenant_rights`.
 TENANT_RIGHTS: Final = NewForm(11, "rights on one tenant")
 
+# The last release refuses to claim from such a queue, and cannot resume it. See `formats.queues.PLAIN_PAUSE`.
+PLAIN_PAUSES: Final = NewForm(11, "pauses of plain queues")
+
 NEW_FORMS: Final = (
     TENANT_RIGHTS,
     ROLES,
@@ -67,6 +70,7 @@ NEW_FORMS: Final = (
     BACKUPS,
     BACKUP_PARTS,
     NEW_BLOCKS,
+    PLAIN_PAUSES,
     NOTED_VALUES,
     SEARCH_WORDS,
 )

@@ -16,7 +16,7 @@ from zkv.core.client.key_tallies import Tally, tally_request, tally_window
 from zkv.core.client.large_values.reads import with_headers
 from zkv.core.client.request import LINEARIZABLE, SCAN, KeyRequest
 from zkv.core.client.scan import Scan, ScanPage, ScanWindow, encode_cursor
-from zkv.core.formats.redis import is_redis_database
+from zkv.core.formats.redis import REDIS_CHANNELS, is_redis_database
 from zkv.core.shard.atomic_batch import AtomicOperation, CheckVersion
 from zkv.core.shard.commands import OPERATION_BYTES
 from zkv.core.shard.large_values.messages import LargeValue, StoredValue
@@ -28,7 +28,7 @@ from zkv.monitoring import gateways
 
 DATABASES: Final = 16
 SYSTEM_DATABASE: Final = 16  # has the scripts and functions; clients cannot select it
-CHANNELS_TABLE: Final = "redis-channels"
+CHANNELS_TABLE: Final = REDIS_CHANNELS
 TABLES: Final = tuple([f"redis-{database}" for database in range(SYSTEM_DATABASE + 1)])
 
 

@@ -71,7 +71,7 @@ class Meter:
     def run_in_own_thread[T](self, function: Callable[[], T]) -> T:
         """Let the operation's thread call a function for another operation, within `block`, and return its result.
 
-        Raises Conflict if that thread does not wait there. This base class calls the function directly.
+        Raises Conflict if that thread is elsewhere or takes long. This base class calls the function directly.
         """
         return function()
 

@@ -9,6 +9,7 @@ from zkv.documents.meter import Meter
 from zkv.errors import Conflict
 
 _TAKEN_WITHIN_S: Final = 0.05  # a thread that needs longer is waiting for a reply, or has left
+_RUNS_WITHIN_S: Final = 1.0  # a function that needs longer may be waiting for a lock of the thread that has asked
 
 
 class _Call:
@@ -53,16 +54,20 @@ class ThreadMeter(Meter):
         return True
 
     def run_in_own_thread[T](self, function: Callable[[], T]) -> T:
-        """Wait until the operation's thread has called the function in `block`. Raises Conflict if it is elsewhere."""
+        """Wait until the operation's thread has called the function in `block`. Raises Conflict if that takes long."""
         call = _Call(function)
         self._signals().put(call)
-        try:
-            result, error = call.outcome.get(timeout=_TAKEN_WITHIN_S)
-        except Empty:
-            result, error = (None, _not_waiting()) if call.function.pop("once", None) else call.outcome.get()
-        if error is not None:
-            raise error
-        return cast(T, result)
+        for most_s in _TAKEN_WITHIN_S, _RUNS_WITHIN_S:
+            try:
+                result, error = call.outcome.get(timeout=most_s)
+            except Empty:
+                if call.function.pop("once", None):
+                    break
+            else:
+                if error is not None:
+                    raise error
+                return cast(T, result)
+        raise _not_waiting()
 
     def _signals(self) -> SimpleQueue[_Call | None]:
         """Few operations wait, so the first thread that needs the queue creates it."""

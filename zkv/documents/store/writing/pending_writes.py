@@ -17,6 +17,7 @@ from zkv.documents.store.writing.update_and_upsert_effects import Effect, Modifi
 from zkv.errors import ZkvError
 
 NEEDS_QUERY: Final[Answer] = {}  # the outcome of a write that its caller must run as a query of its own
+_PATIENCE_MS: Final = 2_000  # for one step of the first write in a queue
 
 
 class PendingWrite:
@@ -24,11 +25,13 @@ class PendingWrite:
 
     `outcome` is None until the write has ended, and then its answer or its error. `is_taken` is true while the attempt
     of an earlier write can write it. `meter` and the context `variables` are those of its own caller. `sharing` is only
-    for a placement.
+    for a placement. `computed` counts the writes that the caller has computed for its commits.
     """
 
     __slots__ = (
+        "_awaited",
         "collection",
+        "computed",
         "form",
         "gate",
         "has_left",
@@ -71,18 +74,34 @@ class PendingWrite:
         self.outcome: Answer | ZkvError | None = None
         self.sharing: Sharing | None = None
         self.is_taken = self.has_left = False
+        self.computed = 0
+        self._awaited: tuple[PendingWrite, int, int] | None = None  # the first write, its `computed`, and since when
 
     @property
     def names_one_id(self) -> bool:
         """Whether the filter requires one `_id`. Such a write has a `shape` only after a NEEDS_QUERY."""
         return self.shape is None or self.modification.query.only_id is not None
 
+    def is_abandoned(self) -> bool:
+        """Whether the caller has left the queue or passed its time limit."""
+        return self.has_left or (self.meter is not CURRENT.get() and self.meter.must_end())
+
     def take(self) -> bool:
-        """Set `is_taken` and return it. It stays False if the caller has left the queue or passed its time limit."""
+        """Set `is_taken` and return it. It stays False if the write is abandoned."""
         self.is_taken = True  # first, because a thread that leaves sets `has_left` and then reads this
-        if self.has_left or (self.meter is not CURRENT.get() and self.meter.must_end()):
+        if self.is_abandoned():
             self.is_taken = False
         return self.is_taken
+
+    def gives_up_on(self, first: "PendingWrite") -> bool:
+        """Leave the queue if the thread of a model makes no progress. It may be waiting for a lock of this caller."""
+        if not (first.form and first.meter.can_block):
+            return False
+        now_ms = self.state.environment().now_ms
+        if self._awaited is None or self._awaited[:2] != (first, first.computed):
+            self._awaited = first, first.computed, now_ms
+        self.has_left |= now_ms - self._awaited[2] >= _PATIENCE_MS
+        return self.has_left and not self.is_taken
 
     def may_see_otherwise(self, searcher: "PendingWrite") -> bool:
         """Whether that write's search has asked the model, which can answer otherwise for this write's caller."""

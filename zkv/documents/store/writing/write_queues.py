@@ -6,7 +6,7 @@ Each change is a `PendingWrite`. Writes share a commit in two cases:
 - Several callers in this process name the same `_id`, or have queries of the same shape. Their writes form a queue,
   and the caller of the first write also commits the writes behind it. A write that computes for long leaves the queue,
   so that it delays no other caller and runs under its own limits. The write of a model is computed with its own
-  caller's context variables and thread: see `callers`.
+  caller's context variables and thread: see `callers`. If that code hangs, the other callers go on without it.
 
 With a placement, a write that is left alone can still join the writes of other documents: see `shared_commits`.
 
@@ -70,11 +70,13 @@ def run_write(state: StoreState, namespace: Namespace, write: PendingWrite) -> S
     waits = 0
     try:
         while write.outcome is None:
-            if _first(queue) is write:
+            if (first := _first(queue)) is write:
                 runner = _Runner(
                     state, namespace, lambda: _next_writes(queue), limits.QUEUE_WRITES, is_shared=bool(write.target)
                 )
                 yield from runner.run(write)
+            elif first is not None and write.gives_up_on(first):
+                break
             else:
                 waits += 1
                 yield from _wait(state, namespace, write, pauses=waits > _ROUND_TRIPS)
@@ -200,6 +202,8 @@ class _Runner:
         outcomes, changes = cached or (yield from self._from_shards(collection, writes))
         if outcomes[0] is NEEDS_QUERY:
             return outcomes
+        if len(outcomes) > 1 and not all(write.take() for write in writes[1 : len(outcomes)]):
+            raise Interfered
         try:
             yield from _commit(state, collection, writes, outcomes, changes)
         except Contended:
@@ -286,9 +290,10 @@ class _Runner:
         changes: list[Change] = []
         size = 0
         if len(writes) > 1:
-            writes[1:] = [write for write in writes[1:] if write.take()]
+            writes[1:] = [write for write in writes[1:] if not write.is_abandoned()]
         for write in writes:
             if outcomes:
+                writes[0].computed += 1
                 tick()
             try:
                 result = _run_briefly(documents, write) if self._is_shared else documents.run(write)

@@ -296,7 +296,9 @@ def test_filter_does_not_rely_on_the_factory_of_a_nested_field(indexes: Any) -> 
         token: UUID = Field(default_factory=uuid4)
 
     things, before = holding(create_model("Thing", lines=list[Line]), {"lines": [{}]}, indexes=indexes), {"$lt": PAST}
-    for filter in ({"lines.at": before}, {"lines": {"$elemMatch": {"at": before}}}, {"lines.by": "eve"}):
+    some = {"$elemMatch": {"at": before}}
+    of_items = [{"lines": one} for one in (some, {"$not": some}, {"$all": [some]}, {"$elemMatch": {"by": "eve"}})]
+    for filter in ({"lines.at": before}, {"lines.by": "eve"}, *of_items, *({"$nor": [one]} for one in of_items)):
         with pytest.raises(zkv.DocumentError, match=r"can vary.*zkv migrate"):
             things.delete_many(filter)
     assert [things.count_documents(one) for one in ({"lines.size": 1}, {"lines.token": uuid4()})] == [1, 0]

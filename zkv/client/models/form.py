@@ -26,6 +26,7 @@ from zkv.client.models.stored_tests import (
     LOGICAL,
     OF_STORED,
     both_versions,
+    conditions_in,
     has_any,
     shown_paths,
     split,
@@ -46,7 +47,6 @@ from zkv.documents.store.caches.known_declarations import WantedGuard
 from zkv.documents.store.catalogue.forms import Cause, Deviation
 from zkv.documents.store.layout.bson_codec import Document, decode, encode
 from zkv.documents.store.layout.collection import Collection, TextReader
-from zkv.documents.store.planning.other_forms import tested_paths
 from zkv.documents.updates.update import Targets, Update
 from zkv.documents.values.order import NUMBER
 from zkv.errors import CodecError
@@ -361,7 +361,8 @@ class _FormFilter:
 
     @cached_property
     def _nested_paths(self) -> set[str]:
-        return {path for path in (*tested_paths(self._spec), *(filter_paths(self._spec) or ())) if "." in path}
+        named = {".".join(path) for path, _ in conditions_in(dict(self._spec), [])}
+        return {path for path in (*named, *(filter_paths(self._spec) or ())) if "." in path}
 
     @cached_property
     def _tests_stored(self) -> bool:

@@ -90,14 +90,18 @@ def stored_paths(update: Mapping[str, Any], array_filters: Any) -> list[list[str
 
 
 def _tested(condition: Any, path: list[str]) -> Iterator[list[str]]:
+    return (at for at, one in conditions_in(condition, path) if isinstance(one, dict) and not OF_STORED.isdisjoint(one))
+
+
+def conditions_in(condition: Any, path: list[str]) -> Iterator[tuple[list[str], Any]]:
+    """Yield a condition and its parts at any depth, each with the whole path that it tests."""
+    yield path, condition
     if isinstance(condition, list):
         for one in condition:
-            yield from _tested(one, path)
+            yield from conditions_in(one, path)
     elif isinstance(condition, dict):
-        if not OF_STORED.isdisjoint(condition):
-            yield path
         for name, one in condition.items():
-            yield from _tested(one, path if name.startswith("$") else path + name.split("."))
+            yield from conditions_in(one, path if name.startswith("$") else path + name.split("."))
 
 
 def with_stored(values: Values, stored: Any, shown: Any, shape: Shape, path: Sequence[str], keeps: bool = False) -> Any:
@@ -145,8 +149,21 @@ def without_ranges(spec: Mapping[str, Any], paths: Container[str], prefix: str =
             rest[path] = [without_ranges(one, paths, prefix) for one in condition]
         elif prefix + path in paths:
             rest[path] = _without_ranges(condition)
-        elif not path.startswith("$") and (of_item := _tests(condition).get("$elemMatch")):
-            rest[path] = {**condition, "$elemMatch": without_ranges(of_item, paths, f"{prefix}{path}.")}
+        elif not path.startswith("$"):
+            rest[path] = _without_ranges_of_items(condition, paths, f"{prefix}{path}.")
+    return rest
+
+
+def _without_ranges_of_items(condition: Any, paths: Container[str], prefix: str) -> Any:
+    if not is_operators(condition):
+        return condition
+    rest = dict(condition)
+    if "$elemMatch" in rest:
+        rest["$elemMatch"] = without_ranges(rest["$elemMatch"], paths, prefix)
+    if "$not" in rest:
+        rest["$not"] = _without_ranges_of_items(rest["$not"], paths, prefix)
+    if "$all" in rest:
+        rest["$all"] = [_without_ranges_of_items(one, paths, prefix) for one in rest["$all"]]
     return rest
 
 

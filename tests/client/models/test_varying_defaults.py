@@ -10,14 +10,14 @@ from decimal import Decimal
 from enum import Enum
 from functools import partial
 from time import time
-from typing import Annotated, Any, ClassVar
+from typing import Annotated, Any, ClassVar, Literal
 from uuid import UUID, uuid4
 
 import pytest
 from pydantic import AfterValidator, BaseModel, Field, create_model, field_validator, model_validator
 
 import zkv
-from tests.client.models.memory_database import holding, migrate
+from tests.client.models.memory_database import database, holding, migrate
 from tests.documents.store.shop import Shop
 from zkv.client.documents.blocking import _run
 from zkv.client.migrations.collections import CollectionRun
@@ -320,3 +320,36 @@ def test_range_of_times_needs_no_further_request_for_their_factory(direction: in
         return count
 
     assert requests(Field(default_factory=now)) == requests(...)
+
+
+def rows_read(shop: Shop, call: Any) -> int:
+    """Count the rows that scans return to a call, after a first call has prepared what it needs."""
+    call()
+    ask, answers = shop.memory.ask, []
+    shop.memory.ask = lambda request: answers.append(ask(request)) or answers[-1]
+    call()
+    return sum(len(getattr(one, "rows", ())) for one in answers)
+
+
+def test_range_of_times_reads_no_documents_of_other_kinds() -> None:
+    shop, model = Shop(), create_model("Cat", kind=(Literal["cat"], "cat"), born=(datetime, Field(default_factory=now)))
+    cats, recent = database(shop).collection("pets", model, tag="kind", indexes=["born"]), {"born": {"$gte": PAST}}
+    cats.insert_one(model())
+    cats.raw.insert_many([{"kind": "dog"} for _ in range(50)])
+    assert 0 < rows_read(shop, lambda: cats.count_documents(recent)) < 10
+    cats.raw.insert_one({"kind": "cat"})
+    with pytest.raises(zkv.DocumentError, match="can vary"):
+        cats.count_documents(recent)
+
+
+def test_range_of_times_keeps_the_order_of_its_index_without_a_hidden_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("zkv.documents.store.queries.form_matches.build_guard_index", lambda *_: iter(()))
+    shop, model = Shop(), create_model("Thing", id=int, at=(datetime | None, Field(default_factory=now)))
+    things = database(shop).collection("things", model)
+    things.raw.insert_many([{"_id": id, "at": PAST.replace(second=id)} for id in range(60)])
+    things.raw.create_index("at")
+
+    def newest() -> None:
+        assert [one.id for one in things.find({"at": {"$gte": PAST}}).sort("at", -1).limit(2)] == [59, 58]
+
+    assert 0 < rows_read(shop, newest) < 10

@@ -75,7 +75,7 @@ def deviations(mapping: ModelMapping[Any], path: str) -> tuple[Deviation, ...]:
     if not steps or (path == mapping.tag and mapping.kinds):  # only a stored tag counts
         return ()
     values = Values(mapping.times)
-    of_missing = () if path == "_id" else _of_missing_field(base, steps, values)
+    of_missing = () if path == "_id" else _of_missing_field(base, steps, values, is_kind=bool(mapping.kinds))
     shapes = _indexed_shapes(shape)
     of_parts = [base] if path != "_id" and any(one.models or _has_deep_values(one) for one in shapes) else []
     if patterns := tuple(dict.fromkeys(pattern for one in shapes for pattern in changed_texts(one))):
@@ -213,10 +213,13 @@ def _has_unreachable_models(shape: Shape, steps: Sequence[_Step]) -> bool:
     return bool(_indexed(shape.entries).models) or any(step.kind in shape.models for step in steps)
 
 
-def _of_missing_field(base: Deviation, steps: Sequence[_Step], values: Values) -> Iterator[Deviation]:
+def _of_missing_field(base: Deviation, steps: Sequence[_Step], values: Values, *, is_kind: bool) -> Iterator[Deviation]:
     found = [_default_values(step, steps, values) for step in steps]
     if None in found:
-        yield base._replace(cause=Cause.COMPUTED, made=made_by(steps[0].field))
+        made = made_by(steps[0].field)
+        # The documents of other kinds can lack the field for ever, so each range of times would read them.
+        has_nulls = base.has_nulls or (is_kind and made is not None)
+        yield base._replace(cause=Cause.COMPUTED, made=made, has_nulls=has_nulls)
     if defaults := tuple(value for some in found for value in some or ()):
         yield base._replace(cause=Cause.DEFAULT, values=defaults)
 

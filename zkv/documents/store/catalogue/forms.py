@@ -57,7 +57,7 @@ class Made(Enum):
 class Deviation(NamedTuple):
     """One way in which documents can differ from the caller's form at a path.
 
-    - `has_nulls`: documents in the caller's form can have null as their index value.
+    - `has_nulls`: documents in the caller's form, or of other kinds, can have null as their index value.
     - `has_arrays`: the path leads through an array.
     - `made`: for COMPUTED, if a factory makes ids or times.
     - `texts`: for a SPELLING, all stored texts by which the matches of one query deviate, if it has read them.

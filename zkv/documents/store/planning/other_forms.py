@@ -346,6 +346,8 @@ def values_of_missing(form: Form, deviation: Deviation) -> Sequence[Any] | None:
 def with_defaults_in_order(form: Form, plan: Plan, guards: Sequence[Guard], deviation: Deviation) -> Plan | None:
     """Make a sorted plan merge the entries of a missing field at the place of its default, or return None."""
     values = values_of_missing(form, deviation)
+    if deviation.made is not None and values == []:  # a sort takes the field for missing, as the index does
+        return plan
     if not values or deviation.has_nulls or len(values) > 1 or not plan.scans:
         return None
     scans: list[Scan] = []

@@ -230,7 +230,11 @@ class Backup(ExitStack):
 
     def wait_for_point(self) -> list[PointName]:
         """Wait for a point with all writes so far, and return all points."""
-        now_ms, points = time.time() * 1_000, lambda: timeline_of(open_location(self.location)).restorable
+        now_ms = time.time() * 1_000
+
+        def points() -> list[PointName]:
+            return timeline_of(open_location(self.location)).restorable
+
         # The first point with a later time can have begun before this call.
         wait_until(lambda: sum(one.time_ms > now_ms for one in points()) > 1, "a point is saved", within_s=_WAIT_S)
         return points()

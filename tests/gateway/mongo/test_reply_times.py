@@ -96,8 +96,10 @@ def events_from(shop: Secured, time: Timestamp, increment: int = 0, *stages: Doc
     start = {"$changeStream": {"startAtOperationTime": Timestamp(time.time, time.inc + increment)}}
     reply = shop.run("admin", {"aggregate": "people", "pipeline": [start, *stages], "cursor": {"batchSize": 0}})
     found: list[Document] = []
-    while reply["ok"] and reply["cursor"].get("nextBatch") != []:
+    token = None  # a batch is also empty if its time ends among events that the filter drops
+    while reply["ok"] and (reply["cursor"].get("nextBatch") or reply["cursor"]["postBatchResumeToken"] != token):
         found += reply["cursor"].get("nextBatch", [])
+        token = reply["cursor"]["postBatchResumeToken"]
         more = {"getMore": reply["cursor"]["id"], "collection": "people", "batchSize": 1, "maxTimeMS": 1}
         reply = shop.run("admin", more)
     return found if reply["ok"] else reply["code"]

@@ -46,11 +46,11 @@ def with_figures(readme: str, manual: Manual) -> str:
 
 def _speeds(manual: Manual) -> dict[str, Row]:
     """Return the rows of the README's table, by their labels."""
-    reply = manual.row("ms for one request", "a reply: a transaction with an insert and an update")
+    reads = _mixed_reads(manual)
     report = manual.row("ms for one report", "sums by month of all")
     return {
-        "a helpdesk's mix: the mean read": _in_ms(_mixed_reads(manual)),
-        "a transaction in that mix": _in_ms(reply),
+        "a helpdesk's mix: the mean read": _in_ms(reads),
+        "the same without warm copies": _in_ms({"zkv": reads["zkv without copies"]}),
         "orders a second, 32 callers": manual.row("callers or worker slots", "orders", "32"),
         "TPC-C's mix: transactions a second": manual.row("mixed transactions a second", "8 processes"),
         "a report over 200,000 invoices": _in_ms(report),

@@ -7,7 +7,11 @@ import pytest
 from tools import headline
 
 PAGES = "\n".join((headline.ROOT / page).read_text() for page in headline.PAGES)
-NEW_TABLE = "\n| ms for one request | zkv | PostgreSQL |\n|---|---|---|\n| all reads | 1,400 | 200 |\n"
+NEW_TABLE = """
+| ms for one request | zkv | zkv without copies | PostgreSQL |
+|---|---|---|---|
+| all reads | 1,400 | 3,000 | 200 |
+"""
 
 
 def test_readme_has_the_figures_of_the_manual():

@@ -14,8 +14,8 @@ beside a worker. `drain` runs waiting jobs, and `delay` adds single jobs for an 
 servers, callers and workers. `one_phase` is the share of orders without a two-phase commit; compiled builds lack it.
 
 The drivers of zkv are `app`, `tasks` with the jobs of a task, and `tables` with three tables. `postgres` has PgQueuer,
-and `postgres-polled` lacks its NOTIFY. That NOTIFY slows concurrent commits. The manual has the orders of `app`, and
-the jobs of `tasks`.
+and `postgres-polled` lacks its NOTIFY. That NOTIFY slows concurrent commits. The manual has the orders of `app` and
+`postgres-polled`, and the jobs of `tasks`.
 
 PostgreSQL needs asyncpg, pgqueuer and its programs; MongoDB needs mongod.
 """

@@ -31,6 +31,19 @@ def counted_results(patch: pytest.MonkeyPatch) -> list[tuple[object, Any]]:
     return results
 
 
+def begin_together(patch: pytest.MonkeyPatch) -> None:
+    """Give out no second task until each process has done its first, whose imports take as long as many small ones."""
+    begun, receive = [], Processes.receive
+
+    def receiving(self: Processes[Any], connection: Any) -> Any:
+        if (result := receive(self, connection)) is not None and self not in begun:
+            begun.append(self)
+            assert all(other.poll(60) for other in self._children if other is not connection)
+        return result
+
+    patch.setattr(Processes, "receive", receiving)
+
+
 @contextmanager
 def zkv_process(hook: str, *words: object) -> Iterator[subprocess.Popen[bytes]]:
     """Run a command with small parts in a process of its own, after the statements `hook`."""

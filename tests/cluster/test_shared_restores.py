@@ -17,7 +17,7 @@ import zkv
 from tests.backup.saved import KEY, save_in_parts
 from tests.backup.seaweedfs import s3, s3_server  # noqa: F401
 from tests.cluster import users
-from tests.cluster.shared_work import counted_results, in_small_parts, zkv_process
+from tests.cluster.shared_work import begin_together, counted_results, in_small_parts, zkv_process
 from tests.cluster.waits import wait_until
 from zkv import limits
 from zkv.backup import journal
@@ -128,6 +128,7 @@ def interrupt(cluster, monkeypatch, *words, after, step="early"):
 def test_four_processes_share_a_restore(cluster, client, s3, monkeypatch):  # noqa: F811
     monkeypatch.setenv("ZKV_BACKUP_KEY", KEY.hex())
     save_rows(s3, "shared", 100, [KEY])
+    begin_together(monkeypatch)
     results = counted_results(monkeypatch)
     assert command(cluster, "restore", s3, "--processes", 4) == 0
     assert dict(client.scan(table="shared")) == ROWS

@@ -17,11 +17,11 @@ from zkv.core.shard.commands import Delete, Put, PutIf
 from zkv.core.shard.key_layout import Row
 from zkv.documents.environment import Environment
 from zkv.documents.errors import DocumentError
+from zkv.documents.store.catalogue.access_rights import ALL_RIGHTS
 from zkv.documents.store.catalogue.catalogue import Catalogue, random_bytes, read_rows
-from zkv.documents.store.catalogue.state import StoreState, attempts
+from zkv.documents.store.catalogue.state import ClientState, RecentRows, StoreState, attempts
 from zkv.documents.store.catalogue.view import IsView
 from zkv.documents.store.changes.feed import RESTORED
-from zkv.documents.store.document_store import DocumentStore
 from zkv.documents.store.index_builds.declarations import has_documents
 from zkv.documents.store.layout.collection import Namespace, decode_name_row
 from zkv.documents.store.layout.keys import (
@@ -41,7 +41,7 @@ from zkv.documents.store.layout.keys import (
     name_in_key,
     name_key,
 )
-from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS
+from zkv.documents.store.layout.parallel import OF_MALFORMED_ROWS, one_by_one
 from zkv.documents.store.layout.piece_headers import is_header
 from zkv.documents.store.layout.requests import Steps
 from zkv.documents.store.operations.tenant_restores import switch
@@ -96,8 +96,8 @@ def rows_to_restore(rows: Iterable[SavedRow]) -> list[SavedRow]:
 
 def restore_catalogue(rows: Iterable[SavedRow], environment: Callable[[], Environment]) -> Steps[Namesakes]:
     """Write the rows that a restore has held back, and return what already had a saved name."""
-    state, namesakes = DocumentStore(environment)._state, Namesakes([], [])
-    catalogue = state.catalogue
+    catalogue, namesakes = Catalogue(environment, ALL_RIGHTS), Namesakes([], [])
+    state = StoreState(catalogue, environment, one_by_one, ClientState(), RecentRows.empty())
     partitions: dict[bytes, list[SavedRow]] = {}
     for row in rows_to_restore(rows):
         if tenants.in_catalogue(row.key):

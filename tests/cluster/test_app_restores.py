@@ -107,6 +107,7 @@ def assert_restored(client: zkv.Client, name: str) -> None:
 @pytest.mark.parametrize("selection", ["--app shop", "--table documents"])
 def test_app_is_replaced(cluster: SingleNode, client: zkv.Client, saved: Path, source: str, selection: str) -> None:
     use(Shop(client, "shop"))
+    selection += " --run-tasks"  # the recorded points do not name their cluster
     assert restore(cluster, saved, f"{source} {selection}") != 0
     assert Shop(client, "shop").mail.counts().ready == 1
     assert restore(cluster, saved, f"{source} {selection} --replace") == 0
@@ -118,6 +119,8 @@ def test_app_returns_under_another_name_beside_the_present_one(
 ) -> None:
     use(shop := Shop(client, "shop"))
     assert restore(cluster, saved, "full.zkv --app shop --as copy") == 0
+    assert Shop(client, "copy").mail.claim(timeout_s=0) is None
+    assert run(["queues", "resume", "mail", "--app", "copy", "--address", cluster.address]) == 0
     assert_restored(client, "copy")
     assert (shop.page(1), shop.computed, shop.mail.counts().ready) == ("2", 2, 1)
 
@@ -137,7 +140,7 @@ def test_grouped_results_return_as_they_were_saved(cluster: SingleNode, client: 
 
 def test_app_returns_in_a_new_cluster_and_its_jobs_precede_new_ones(saved: Path) -> None:
     with SingleNode() as other, other.client(timeout_s=30) as client:
-        assert restore(other, saved, "full.zkv --app shop") == 0
+        assert restore(other, saved, "full.zkv --app shop --run-tasks") == 0
         assert_restored(client, "shop")
 
 
